@@ -21,6 +21,7 @@ from automq_broker.contract.durability import WalKind
 from automq_broker.contract.restore import RELEASE_COMMAND, Hold
 from automq_broker.controller.config import Quorum
 from automq_broker.engine.erasure import Step
+from automq_broker.engine.point_contents import DeletedRecords
 from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
 from automq_broker.engine.retention.point_gc import PointCollector
 from automq_broker.kernel.errors import NotMine, Refused, Retry
@@ -72,6 +73,7 @@ class ClusterErasure:
         metadata: Metadata,
         sweeper: ObjectGarbageCollector,
         point_collector: PointCollector,
+        deleted_in: Callable[[Point], Awaitable[DeletedRecords]],
         buckets: Sequence[Bucket],
         send: SendStep,
         query_quorum: Callable[[], Awaitable[Quorum]],
@@ -81,6 +83,7 @@ class ClusterErasure:
         self._metadata = metadata
         self._sweeper = sweeper
         self._point_collector = point_collector
+        self._deleted_in = deleted_in
         self._buckets = buckets
         self._send = send
         self._query_quorum = query_quorum
@@ -149,9 +152,8 @@ class ClusterErasure:
                 f"Run `{RELEASE_COMMAND} --only {Hold.RETENTION}`"
             )
         if held:
-            more = f" and {len(held) - _TOPICS_NAMED} more" if len(held) > _TOPICS_NAMED else ""
             run.problems.append(
-                f"a restore's hold keeps expired and replaced records readable in {', '.join(held[:_TOPICS_NAMED])}{more}. "
+                f"a restore's hold keeps expired and replaced records readable in {_some_of(held)}. "
                 "Run `automq topic release NAME` for each topic"
             )
         run.step = "rewriting objects"
@@ -162,10 +164,12 @@ class ClusterErasure:
         await self._point_collector.collect()
         # ORDER: these are read before the brokers catch up and give up their id blocks.
         state = self._metadata.state
-        if delaying := points.with_pinned_objects(state):
-            run.points = tuple(point.number for point in delaying)
-            run.problems += map(_delay_by, delaying)
+        pinning = points.with_pinned_objects(state)
         object_ids, leases = list(map(ObjectId, state.deleting_entries)), list(map(ObjectId, state.blocks))
+        for point in pinning:
+            if deleted := await self._deleted_in(point):
+                run.points += (point.number,)
+                run.problems.append(_delay_by(point, deleted))
         problems = await self._on_all(run, brokers, Step.RELEASE)
         run.problems += problems
         running = {
@@ -215,10 +219,11 @@ class ClusterErasure:
             problems = await self._on_all(run, brokers, Step.CLEAN)
             after = await run_sliced(_leader_epochs(self._metadata.state, before))
             unsure = {key for key, epoch in after.items() if epoch is None or epoch != before[key]}
-            if problems or run.problems or not unsure:
+            if run.problems or not unsure:
                 run.problems += problems
                 return
             await asyncio.sleep(_MOVE_PAUSE_S)
+        run.problems += problems
         run.problems.append(f"{len(unsure or ())} partitions are moving or have no leader; see `automq cluster moves`")
 
     async def _on_all(self, run: _Run, brokers: list[NodeId], step: Step) -> list[str]:
@@ -242,12 +247,24 @@ class ClusterErasure:
         return problems
 
 
-def _delay_by(point: Point) -> str:
+def _delay_by(point: Point, deleted: DeletedRecords) -> str:
+    if deleted.topics:
+        what = f"keeps deleted records of {_some_of(deleted.topics)}"
+        what += ", and earlier deleted ones of any topic," if deleted.has_earlier else ""
+    elif deleted.has_earlier:
+        what = "keeps records that were deleted before it was taken"
+    else:
+        what = f"could not be checked ({deleted.failure}), and may keep deleted records"
     expiry = datetime.fromtimestamp(point.expires_ms // 1000, UTC)
     return (
-        f"restore point {point.number} keeps objects that may hold deleted records until {expiry:%Y-%m-%dT%H:%M:%SZ}; "
+        f"restore point {point.number} {what} until {expiry:%Y-%m-%dT%H:%M:%SZ}; "
         f"wait, or run `automq point delete {point.number}`"
     )
+
+
+def _some_of(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _TOPICS_NAMED} more" if len(names) > _TOPICS_NAMED else ""
+    return ", ".join(names[:_TOPICS_NAMED]) + more
 
 
 async def _has_empty_wal(bucket: Bucket, node_id: NodeId) -> bool:

@@ -38,6 +38,7 @@ def build_erasure(
         metadata=engine.metadata,
         sweeper=engine.sweeper,
         point_collector=engine.point_collector,
+        deleted_in=engine.point_contents.deleted_records,
         buckets=[each for each in (wal_bucket, engine.outside.bucket) if each is not None],
         send=send,
         query_quorum=control.quorum,

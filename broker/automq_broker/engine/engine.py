@@ -40,6 +40,7 @@ from automq_broker.engine.partition_closer import PartitionCloser
 from automq_broker.engine.partitions.fetch_purgatory import FetchPurgatory
 from automq_broker.engine.partitions.leadership import Leader, Leadership, leader_endpoint, leadership
 from automq_broker.engine.partitions.manager import OpenPartitions
+from automq_broker.engine.point_contents import PointContents
 from automq_broker.engine.produce.appender import Appender, Done
 from automq_broker.engine.produce.backpressure import WalBackpressure
 from automq_broker.engine.produce.fast_path import FastAppender
@@ -719,6 +720,11 @@ class Engine:
         return PointCollector(
             bucket=outside.bucket, metadata=self.metadata, config=self.config, clock=outside.clock, rng=outside.rng
         )
+
+    @cached_property
+    def point_contents(self) -> PointContents:
+        """Finds the deleted records in restore points."""
+        return PointContents(metadata=self.metadata, store=self.store, reads=self.compactor.reads)
 
     @cached_property
     def wal_eraser(self) -> WalEraser:

@@ -60,6 +60,8 @@ class Rules:
     """By how much `now_ms` may be ahead. A horizon must have passed by that much more."""
     start_offset: int = 0
     """Records below this offset have expired or were deleted, and are not rewritten."""
+    erasure_end: int = 0
+    """An erasure waits for the tombstones below this offset. A lowered `delete_retention_ms` also applies to them."""
     has_copies: bool = False
     """True for a coordinator's log, whose plain copies (`wire.record_filter.COPIED`) supersede nothing."""
     keeps_last: bool = False
@@ -78,7 +80,7 @@ class Piece(NamedTuple):
 
 
 class FilterState(NamedTuple):
-    """What the log cleaner remembers between chunks of a log: unfinished transactions, and any unreadable batch."""
+    """What the log cleaner remembers between chunks of a log: unfinished transactions, an unreadable batch, tombstones."""
 
     with_records: frozenset[int] = frozenset()
     """Producers whose current transaction still has records in the log."""
@@ -86,6 +88,11 @@ class FilterState(NamedTuple):
     """Whether an earlier batch was unreadable."""
     horizon_ms: int = NO_HORIZON
     """The earliest time after which another pass can remove one of the tombstones that were kept."""
+    has_tombstones: bool = False
+    unerased_until_ms: int = 0
+    """The latest horizon of the tombstones below `Rules.erasure_end` that were kept, or 0."""
+    ends_in_unerased: bool = False
+    """Whether such a tombstone stays because it is the last record."""
 
 
 class Block(NamedTuple):
@@ -199,7 +206,7 @@ class Cleaning:
         range may lose that boundary, which is the readers' only way to find an abort that is missing from the
         checkpoint (`engine.txn_index.marker_scan`). Raises Corrupt.
         """
-        undone, output = _AbortedTransactions(aborted), _OutputBuilder(self._rules)
+        undone, output = _AbortedTransactions(aborted), _OutputBuilder(self._rules, trail)
         with_records, is_blind = set(trail.with_records), trail.is_blind
         ahead = self._dirty if is_before_epoch_boundary else range(0)
         markers = []
@@ -220,16 +227,15 @@ class Cleaning:
                     is_left = is_blind = True
                 if is_left and header.is_transactional:
                     with_records.add(header.producer_id)
-        horizon_ms = min(trail.horizon_ms, output.horizon_ms)
-        return output.result(FilterState(frozenset(with_records), is_blind, horizon_ms), markers)
+        return output.result(output.trail._replace(with_records=frozenset(with_records), is_blind=is_blind), markers)
 
     def _data(self, header: BatchHeader, batch: memoryview, is_blind: bool, output: "_OutputBuilder") -> bool:
         """Filter a data batch, and return whether any record is left. Raises ClientFault if the batch is unreadable."""
         body, found = self._scan(header, batch)
-        horizon_ms, last = header.delete_horizon_ms, self._keys.last
+        last = self._keys.last
         keeps_tombstones = is_blind or not self._has_expired(header)
         final = found[-1] if found and self._is_last(header) else None
-        has_tombstones = has_removable = False
+        has_removable = has_final = False
         kept = []
         for record in found:
             key, offset_delta, _, has_value, _, _ = record
@@ -238,14 +244,16 @@ class Cleaning:
             if not has_value:
                 if not keeps_tombstones and record is not final:
                     continue
-                has_tombstones, has_removable = True, has_removable or record is not final
+                has_removable, has_final = has_removable or record is not final, record is final
             kept.append(record)
         if not kept and final is not None:
             kept = [final]  # no record has a key
-        # For a tombstone below the dirty range, this pass cannot know that all older values are gone.
-        is_dated = has_tombstones and horizon_ms is None and not is_blind and header.base_offset in self._dirty
-        if has_removable and not is_blind:
-            output.horizon_ms = min(output.horizon_ms, self._horizon_ms if is_dated else horizon_ms or NO_HORIZON)
+        is_dated = (has_removable or has_final) and not is_blind and self._needs_horizon(header)
+        if has_removable or has_final:
+            horizon_ms = self._horizon_ms if is_dated else header.delete_horizon_ms
+            output.note_tombstones(
+                header, horizon_ms or NO_HORIZON, is_blind=is_blind, is_final=has_final, has_others=has_removable
+            )
         if not kept:
             output.empty(header, batch)
         elif is_dated or len(kept) < len(found):
@@ -253,6 +261,13 @@ class Cleaning:
         else:
             output.keep(header, batch)
         return bool(kept)
+
+    def _needs_horizon(self, header: BatchHeader) -> bool:
+        """Whether a batch with tombstones gets this pass's delete horizon."""
+        if (horizon_ms := header.delete_horizon_ms) is None:
+            # For a tombstone below the dirty range, this pass cannot know that all older values are gone.
+            return header.base_offset in self._dirty
+        return header.base_offset < self._rules.erasure_end and horizon_ms > self._horizon_ms
 
     def _marker(self, header: BatchHeader, batch: memoryview, has_records: bool, output: "_OutputBuilder") -> bool:
         """Filter a transaction marker, and return whether it was removed."""
@@ -321,14 +336,26 @@ class _AbortedTransactions:
 class _OutputBuilder:
     """Collects the batches that the log cleaner keeps, and groups them into blocks for a new S3 object."""
 
-    def __init__(self, rules: Rules) -> None:
+    def __init__(self, rules: Rules, trail: FilterState) -> None:
         self._rules = rules
         self._parts: list[Buffer] = []
         self._blocks: list[Block] = []
         self._gap: list[tuple[BatchHeader, memoryview]] = []
         """The first and last of a run of empty batches with one leader epoch. The run becomes a single empty batch."""
         self._is_changed = False
-        self.horizon_ms = NO_HORIZON
+        self.trail = trail
+
+    def note_tombstones(
+        self, header: BatchHeader, horizon_ms: int, *, is_blind: bool, is_final: bool, has_others: bool
+    ) -> None:
+        """Record a batch whose tombstones stay. `is_final` means that one of them ends the log, beside any others."""
+        trail, is_awaited = self.trail, header.base_offset < self._rules.erasure_end
+        self.trail = trail._replace(
+            has_tombstones=True,
+            horizon_ms=min(trail.horizon_ms, horizon_ms if has_others and not is_blind else NO_HORIZON),
+            unerased_until_ms=max(trail.unerased_until_ms, horizon_ms if has_others and is_awaited else 0),
+            ends_in_unerased=is_final and is_awaited,
+        )
 
     def keep(self, header: BatchHeader, batch: Buffer) -> None:
         """Add an unchanged batch."""

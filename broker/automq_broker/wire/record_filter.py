@@ -93,8 +93,7 @@ def filter_batch(
 ) -> bytearray:
     """Rebuild a batch with only the `kept` records. Offsets, timestamps and codec are unchanged, and the checksum is valid.
 
-    `horizon_ms` sets the delete horizon, from which the batch's tombstones may be removed. Pass it only for a batch
-    that has none.
+    `horizon_ms` sets the delete horizon, from which the batch's tombstones may be removed.
     """
     if horizon_ms is None:
         view = memoryview(body)

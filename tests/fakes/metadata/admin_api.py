@@ -25,6 +25,7 @@ from automq_broker.controller.config import Quorum
 from automq_broker.cost.prices import Prices
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.data_store import DataStore
+from automq_broker.engine.point_contents import DeletedRecords
 from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
 from automq_broker.engine.retention.point_gc import PointCollector
 from automq_broker.groups.messages import FetchAnswer, FetchRequest
@@ -107,6 +108,7 @@ def _serve(
         metadata=metadata,
         sweeper=sweeper,
         point_collector=collector,
+        deleted_in=_nothing_deleted,
         buckets=[],
         send=_nothing_to_erase,
         query_quorum=_quorum,
@@ -126,6 +128,10 @@ def _serve(
         await asyncio.gather(erasure.run(), point_calls.run())
 
     return run_tasks
+
+
+async def _nothing_deleted(_: Point) -> DeletedRecords:
+    return DeletedRecords([])
 
 
 async def _nothing_to_erase(node_id: int, request: EraseStepRequest) -> EraseStepResponse:

@@ -1,75 +1,24 @@
 """An erasure on request reports success only if nothing remains, and says what to do otherwise."""
 
 import asyncio
-import random
 import uuid
 from collections.abc import Sequence
 
 import pytest
-from automq_broker.admin.erasure import ClusterErasure
-from automq_broker.contract.admin.erasure import EraseRequest, Erasure
 from automq_broker.contract.restore import Hold
-from automq_broker.controller.config import Quorum
-from automq_broker.engine.erasure import Step
 from automq_broker.kernel.ids import NodeId
-from automq_broker.metadata import features
 from automq_broker.metadata.commands import ConfirmWal, NodeRecovered, NodeStopped, RegisterNode
 from automq_broker.metadata.keyspaces import RESTORE_HOLDS
 from automq_broker.objects.keys import data_key, wal_claim_key, wal_segment_key
-from automq_broker.ports import PartialDeleteDenied, PeerUnavailable
-from automq_broker.wire.apis.k20013_erase_step import EraseStepRequest, EraseStepResponse
+from automq_broker.ports import PartialDeleteDenied
 from fakes.coordinators.group_broker import story
 from fakes.engine.engine_world import Life, World
 from fakes.engine.moves_world import one_batch
 from fakes.virtual_time import run_virtual
+from unit_broker.admin.erasure_support import erase, keys_with, with_deleted_record
 from unit_broker.engine.cleaner.cleaner_support import opened, read, upload
 
 RELAYED = "relay/3/0123456789abcdef-7"
-
-
-async def erase(life: Life, *, other_features: Sequence[str] = (features.TOPIC_VERSION,)) -> Erasure:
-    """Run an erasure to its end. Broker 2, if it is registered, does not answer."""
-    engine = life.running.engine
-
-    async def send(node_id: NodeId, request: EraseStepRequest) -> EraseStepResponse:
-        if node_id != engine.node_id:
-            raise PeerUnavailable("connection refused")
-        problems = await engine.eraser.poll(request.job_id, Step(request.step))
-        return EraseStepResponse(is_finished=problems is not None, problems=problems or [])
-
-    async def quorum() -> Quorum:
-        return Quorum(leader_id=1, epoch=1, seq=0, features={2: dict.fromkeys(other_features, (0, 1))})
-
-    erasure = ClusterErasure(
-        node_id=engine.node_id,
-        metadata=engine.metadata,
-        sweeper=engine.sweeper,
-        point_collector=engine.point_collector,
-        buckets=[life.bucket],
-        send=send,
-        query_quorum=quorum,
-        rng=random.Random(life.rng.random()),
-    )
-    engine.supervisor.start("erasure", erasure.run())
-    request = EraseRequest(erasure=uuid.UUID(int=1))
-    async with asyncio.timeout(300):
-        while not (answer := await erasure.request(request)).is_finished:
-            await asyncio.sleep(0.5)
-    assert not engine.supervisor.has_failed
-    return answer
-
-
-async def with_deleted_record(life: Life) -> None:
-    """Delete a record that shares its object with a live one."""
-    first, second = await opened(life, 2, cleanup_policy="delete")
-    await first.append(one_batch(b"secret"))
-    await second.append(one_batch(b"live"))
-    await life.running.engine.trimmer.upload_with_others(first.stream_id, second.stream_id)
-    await life.running.engine.trimmer.advance_start(first, first.log.high_watermark)
-
-
-async def keys_with(life: Life, marker: bytes) -> list[str]:
-    return [each.key for each in await life.bucket.list("") if marker in bytes(await life.bucket.get(each.key))]
 
 
 @pytest.mark.parametrize("has_disk", [True, False])

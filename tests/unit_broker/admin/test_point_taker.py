@@ -25,7 +25,7 @@ from fakes.engine.engine_world import ENGINE_CONFIG, Fate, World
 from fakes.engine.moves_world import one_batch
 from fakes.storage.memory_bucket import Faults, MemoryBucket
 from fakes.virtual_time import LoopClock, run_virtual
-from unit_broker.admin.test_erasure import erase, keys_with, with_deleted_record
+from unit_broker.admin.erasure_support import erase, keys_with, with_deleted_record
 from unit_broker.engine.cleaner.cleaner_support import opened, upload
 
 HOUR_MS = 3_600_000

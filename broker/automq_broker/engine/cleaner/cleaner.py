@@ -6,6 +6,9 @@ the objects that it replaces, and a superseded record stays superseded.
 For erasure, wall-clock time is divided into periods that are a little shorter than the erasure deadline. When a period
 begins, every partition with dirty records or expired tombstones gets one forced pass. All partitions get it at the same
 time, so that they share the splits of their objects, and a restart or a move does not postpone it.
+
+An erasure on request (`clean_now`) forces a pass at once. That pass only starts a tombstone's `delete.retention.ms`, so a
+second pass removes those that expire within seconds, and the others are reported.
 """
 
 import asyncio
@@ -18,6 +21,7 @@ from dataclasses import dataclass, field
 
 from automq_broker.concurrency.backoff import Backoff
 from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
+from automq_broker.engine.cleaner import unerased
 from automq_broker.engine.cleaner.cleaning_pass import CleanerPass
 from automq_broker.engine.cleaner.dirty_range import DirtyRangeFinder
 from automq_broker.engine.cleaner.forced_uploads import CleanerUploads
@@ -28,7 +32,7 @@ from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import ClientFault, Corrupt, NotMine, Refused
 from automq_broker.kernel.ids import Offset, StreamId
 from automq_broker.kernel.steps import mapped
-from automq_broker.object_plans.log_cleaning import Cleaning
+from automq_broker.object_plans.log_cleaning import Cleaning, FilterState
 from automq_broker.object_plans.log_cleaning_plan import (
     MIB,
     NOTHING_CLEANABLE,
@@ -56,6 +60,10 @@ this many rewritten bytes, and all partitions that become due meanwhile share it
 _URGENT_PAUSES_S = (0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0)
 """The pauses of `clean_now` between rounds that make no progress. They let open transactions end."""
 
+_TOMBSTONE_WAIT_MS_MAX = 10_000
+"""The longest time that `clean_now` waits for tombstones to expire."""
+_HORIZON_MARGIN_MS = 10
+
 
 @dataclass(slots=True)
 class CleanerState:
@@ -64,6 +72,8 @@ class CleanerState:
     partition: Partition
     horizon_ms: int
     """The wall-clock time after which a pass may find an expired tombstone. Until a pass, it is when the partition opened."""
+    trail: FilterState | None = None
+    """What the last pass left in the log, or None before the first pass."""
     forced: ForcedPass | None = None
     forced_ms: int = 0
     """The wall-clock time at which the cleaner last decided about a forced pass."""
@@ -150,44 +160,79 @@ class Cleaner:
         return self._period_ms() + max(0, self._clock.now_ms() - min(waiting))
 
     async def clean_now(self) -> list[str]:
-        """Compact all uploaded records that `min.compaction.lag.ms` allows, and describe the partitions where that failed."""
+        """Compact all uploaded records, and describe where replaced values or tombstones remain."""
         async with self._one_round_at_a_time:
             await self._refresh()
             if self.progress and not self._config.is_enabled:
                 return ["compacted topics are not cleaned, because log.cleaner.enable is false"]
-            waiting, slicer = list(self.progress.values()), TimeSlicer(_CHECKED_AT_ONCE)
-            for progress in waiting:
-                await self._force_now(progress)
+            forced: list[tuple[CleanerState, ForcedPass]] = []
+            lagging, slicer = set(), TimeSlicer(_CHECKED_AT_ONCE)
+            for progress in list(self.progress.values()):
+                with contextlib.suppress(ClientFault, NotMine):  # deleted or moved meanwhile
+                    if not await self._force_now(progress):
+                        lagging.add(progress.partition.topic)
+                    if progress.forced is not None:
+                        forced.append((progress, progress.forced))
                 await slicer.spend()
-            pauses = deque(_URGENT_PAUSES_S)
-            while waiting := [each for each in waiting if each.forced and each.partition.is_open]:
-                before = [each.compacted_to for each in waiting]
-                for progress in waiting:
-                    progress.not_before = progress.put_off_until = -math.inf
-                await self._round(self._config)
-                # A partition leaves `progress` if it was closed, or if its topic is no longer compacted.
-                is_stuck = before == [each.compacted_to for each in waiting]
-                waiting = [each for each in waiting if each.forced and each.partition.stream_id in self.progress]
-                if waiting and is_stuck:
-                    if not pauses:
-                        break
-                    await asyncio.sleep(pauses.popleft())
-                    await self._uploads.upload(each.partition.stream_id for each in waiting)
-            return [_why_uncleaned(each) for each in waiting]
+            failed = await self._finish_forced([each for each, _ in forced])
+            failed += await self._remove_expiring([each for each in forced if each[0].forced is None])
+            kept = {
+                (each.partition.topic, each.partition.index): each.trail
+                for each, demand in forced
+                if each.trail is not None and each.forced is None and each.partition.log.start_offset < demand.end
+            }
+            problems = [*map(_why_uncleaned, failed), *unerased.after_passes(kept)]
+            return [*problems, *map(unerased.within_min_lag, sorted(lagging))]
 
-    async def _force_now(self, progress: CleanerState) -> None:
-        with contextlib.suppress(ClientFault, NotMine):  # deleted or moved meanwhile
-            with contextlib.suppress(*_PASS_ERRORS):  # the round reports it
-                if progress.compacted_to is None:
-                    progress.compacted_to = await self._finder.compacted_to(progress.partition)
-            self._force(progress, self._clock.now_ms(), is_urgent=True)
+    async def _force_now(self, progress: CleanerState) -> bool:
+        """Force an urgent pass if one is needed. Return whether `min.compaction.lag.ms` lets it cover all records."""
+        with contextlib.suppress(*_PASS_ERRORS):  # the round reports it
+            if progress.compacted_to is None:
+                progress.compacted_to = await self._finder.compacted_to(progress.partition)
+        trail = progress.trail
+        self._force(
+            progress, may_have_tombstones=trail is None or trail.has_tombstones or trail.is_blind, is_urgent=True
+        )
+        end = progress.forced.end if progress.forced else progress.compacted_to or Offset(0)
+        return not self._finder.has_records_from(progress.partition, end)
 
-    def _force(self, progress: CleanerState, expired_by_ms: int, *, is_urgent: bool) -> None:
+    async def _finish_forced(self, waiting: list[CleanerState]) -> list[CleanerState]:
+        """Run rounds until these partitions have had their forced passes. Return those that make no progress."""
+        pauses = deque(_URGENT_PAUSES_S)
+        while waiting := [each for each in waiting if each.forced and each.partition.is_open]:
+            before = [each.compacted_to for each in waiting]
+            for progress in waiting:
+                progress.not_before = progress.put_off_until = -math.inf
+            await self._round(self._config)
+            # A partition leaves `progress` if it was closed, or if its topic is no longer compacted.
+            is_stuck = before == [each.compacted_to for each in waiting]
+            waiting = [each for each in waiting if each.forced and each.partition.stream_id in self.progress]
+            if waiting and is_stuck:
+                if not pauses:
+                    break
+                await asyncio.sleep(pauses.popleft())
+                await self._uploads.upload(each.partition.stream_id for each in waiting)
+        return waiting
+
+    async def _remove_expiring(self, cleaned: list[tuple[CleanerState, ForcedPass]]) -> list[CleanerState]:
+        """Repeat the passes that left tombstones which expire within seconds. Return the partitions where that fails."""
+        now_ms, wait_ms, again = self._clock.deletion_ms(), 0, []
+        for progress, demand in cleaned:
+            until_ms = progress.trail.unerased_until_ms if progress.trail else 0
+            if until_ms and progress.horizon_ms <= now_ms + _TOMBSTONE_WAIT_MS_MAX:
+                wait_ms = max(wait_ms, min(until_ms - now_ms, _TOMBSTONE_WAIT_MS_MAX))
+                progress.forced = demand._replace(has_tombstones=True)
+                again.append(progress)
+        if again:
+            await asyncio.sleep((wait_ms + _HORIZON_MARGIN_MS) / 1000)
+        return await self._finish_forced(again)
+
+    def _force(self, progress: CleanerState, *, may_have_tombstones: bool, is_urgent: bool) -> None:
         progress.forced_ms = self._clock.now_ms()
         progress.forced = self._finder.forced_pass(
             progress.partition,
             progress.compacted_to or Offset(0),
-            may_have_tombstones=progress.horizon_ms <= expired_by_ms,
+            may_have_tombstones=may_have_tombstones,
             is_urgent=is_urgent,
         )
 
@@ -199,7 +244,7 @@ class Cleaner:
         began_ms = now_ms - now_ms % self._period_ms()
         oldest_ms = min(progress.horizon_ms, progress.dirt.since_ms or now_ms)
         if oldest_ms < began_ms and not began_ms <= progress.forced_ms <= now_ms:
-            self._force(progress, now_ms, is_urgent=False)
+            self._force(progress, may_have_tombstones=progress.horizon_ms <= now_ms, is_urgent=False)
 
     async def run(self) -> None:
         """Check and clean at every interval while the cleaner is enabled."""
@@ -303,15 +348,17 @@ class Cleaner:
 
     async def _clean(self, cleaning: Helper[Cleaning], progress: CleanerState) -> None:
         partition, dirt, began = progress.partition, progress.dirt, self._clock.monotonic()
+        erasure_end = progress.forced.end if progress.forced and progress.forced.is_urgent else 0
         try:
             with self._shared.reserved(partition.stream_id, dirt.end):
-                progress.compacted_to, progress.horizon_ms = await self._pass.carry_out(cleaning, partition, dirt)
+                progress.compacted_to, trail = await self._pass.carry_out(cleaning, partition, dirt, erasure_end)
         except (ClientFault, NotMine) as change:  # the next check handles it
             log.info("compaction by key dropped", extra={**_named(partition), "reason": str(change)})
             return
         except _PASS_ERRORS as error:
             self._failed(progress, error)
             return
+        progress.trail, progress.horizon_ms = trail, trail.horizon_ms
         if progress.compacted_to >= dirt.end:
             progress.dirt = NOTHING_CLEANABLE
         if progress.forced is not None:

@@ -33,7 +33,7 @@ from automq_broker.log.transactions import Aborted
 from automq_broker.metadata.features import has_checkpoint_fields
 from automq_broker.metadata.rows import RangeRow
 from automq_broker.object_plans.compaction_undated import NO_RECORDS, Age, age_of
-from automq_broker.object_plans.log_cleaning import NO_HORIZON, Cleaning, FilterState, Piece, Rules
+from automq_broker.object_plans.log_cleaning import Cleaning, FilterState, Piece, Rules
 from automq_broker.object_plans.log_cleaning_plan import CleanableRange, CleaningPolicy
 from automq_broker.object_plans.object_compaction import PlannedRead
 from automq_broker.objects.encoder import Batch, IndexEntry
@@ -59,7 +59,8 @@ class _CleanedRanges:
     size_bytes: int = 0
     is_changed: bool = False
     age: Age = NO_RECORDS
-    horizon_ms: int = NO_HORIZON
+    trail: FilterState = field(default_factory=FilterState)
+    """The filter's state after the last range."""
 
     def add(self, other: "_CleanedRanges") -> None:
         """Append the ranges and batches that follow."""
@@ -69,7 +70,7 @@ class _CleanedRanges:
         self.size_bytes += other.size_bytes
         self.is_changed = self.is_changed or other.is_changed
         self.age = self.age.joined(other.age)
-        self.horizon_ms = min(self.horizon_ms, other.horizon_ms)
+        self.trail = other.trail
 
     def drop_below(self, start_offset: Offset) -> None:
         """Drop the expired ranges. Retention may expire ranges faster than a pass can read a series of them."""
@@ -83,8 +84,8 @@ class PassResult(NamedTuple):
 
     compacted_to: Offset
     """The new first dirty offset: the end of the dirty range, or less if the key map filled up."""
-    horizon_ms: int
-    """The time after which another pass can remove a tombstone."""
+    trail: FilterState
+    """What the log still holds."""
 
 
 class CleanerPass:
@@ -127,8 +128,10 @@ class CleanerPass:
         self.bytes_total = 0
         """The total bytes read from dirty ranges."""
 
-    async def carry_out(self, cleaning: Helper[Cleaning], partition: Partition, dirt: CleanableRange) -> PassResult:
-        """Run a pass over the log up to the end of `dirt`."""
+    async def carry_out(
+        self, cleaning: Helper[Cleaning], partition: Partition, dirt: CleanableRange, erasure_end: int
+    ) -> PassResult:
+        """Run a pass over the log up to the end of `dirt`. See `Rules.erasure_end`."""
         rules = Rules(
             now_ms=(now_ms := self._clock.now_ms()),
             doubt_ms=now_ms - self._clock.deletion_ms(),
@@ -138,19 +141,20 @@ class CleanerPass:
             block_bytes=self._limits.block_size_bytes,
             block_span_ms=self._compacted.block_span_ms(partition.stream_id),
             start_offset=partition.log.start_offset,
+            erasure_end=erasure_end,
             has_copies=partition.is_internal,
             keeps_last=not partition.is_internal,
         )
         await cleaning.call(Cleaning.begin, range(dirt.start, dirt.end), dirt.records, self.config.map_bytes_max, rules)
         known = await self._learn(cleaning, partition, dirt.start, dirt.end)
-        horizon_ms = NO_HORIZON
+        trail = FilterState()
         async with aclosing(self._cleaned(cleaning, partition, known)) as runs:
             async for written in runs:
                 self._unchanged_policy(partition, dirt)
                 await self._replace(partition, written, known, has_advanced=known > dirt.start)
-                horizon_ms = min(horizon_ms, written.horizon_ms)
+                trail = written.trail
                 written.batches.clear()  # COST: otherwise two objects would be in memory at once
-        return PassResult(known, horizon_ms)
+        return PassResult(known, trail)
 
     def _unchanged_policy(self, partition: Partition, dirt: CleanableRange) -> CleaningPolicy:
         """Return the policy, or raise NotMine if it changed. A pass may take hours, and a new config must apply at once."""
@@ -193,7 +197,7 @@ class CleanerPass:
                         waiting = _CleanedRanges()
                     trail = await self._add_rest(cleaning, partition, piece, trail, written)
             position = span.end
-            written.age, written.horizon_ms = self._age_of(span, written.batches), trail.horizon_ms
+            written.age, written.trail = self._age_of(span, written.batches), trail
             is_alone = 2 * written.size_bytes >= object_bytes and not written.is_changed
             if waiting.spans and (is_alone or not waiting.age.goes_with(written.age)):
                 yield waiting

@@ -170,6 +170,10 @@ class DirtyRangeFinder:
         has_tombstones = may_have_tombstones and bool(stream.ranges) and stream.start_offset < compacted_to
         return ForcedPass(end, has_tombstones, is_urgent) if end > compacted_to or has_tombstones else None
 
+    def has_records_from(self, partition: Partition, offset: Offset) -> bool:
+        """Whether the bucket has records of the partition at or after this offset."""
+        return any(span.records for span in self._stream(partition).ranges if span.end > offset)
+
     async def dirt(
         self,
         partition: Partition,

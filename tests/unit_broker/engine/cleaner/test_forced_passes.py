@@ -1,8 +1,10 @@
 """The erasure deadline forces passes that the dirty ratio would never start, and `clean_now` runs them at once."""
 
 import asyncio
+import itertools
 from dataclasses import replace
 
+import pytest
 from automq_broker.engine.partition import Partition
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType
@@ -11,7 +13,7 @@ from automq_broker.objects.keys import data_key
 from automq_broker.wire import records
 from fakes.coordinators.group_broker import story
 from fakes.engine.engine_world import ENGINE_CONFIG, Life, World
-from fakes.virtual_time import LoopClock
+from fakes.virtual_time import LoopClock, run_virtual
 from unit_broker.engine.cleaner.cleaner_support import begin_transaction, opened, read, upload
 
 DEADLINE_S = 600
@@ -101,7 +103,8 @@ async def test_the_minimum_lag_holds_and_causes_no_pass_for_each_upload() -> Non
         for number in range(20):
             await write(life, partition, k=b"value %d" % number)
             await asyncio.sleep(DEADLINE_S / 11)
-        assert await life.running.engine.cleaner.clean_now() == []
+        (problem,) = await life.running.engine.cleaner.clean_now()
+        assert "min.compaction.lag.ms" in problem
         assert len(await read(partition)) == 20
         await asyncio.sleep(3 * DEADLINE_S)
         assert [*(await read(partition)).values()] == [(b"k", b"value 19")]
@@ -134,3 +137,66 @@ async def test_clean_now_names_partitions_that_it_cannot_compact() -> None:
         assert cleaner.oldest_ms() > 0
         cleaner.configure(CleaningConfig(is_enabled=False))
         assert "log.cleaner.enable" in (await cleaner.clean_now())[0]
+
+
+async def with_tombstone(life: Life, retention_s: int) -> Partition:
+    partition = await quiet(life, delete_retention_ms=str(retention_s * 1000))
+    await write(life, partition, person=b"address")
+    await write(life, partition, person=None)
+    return partition
+
+
+@pytest.mark.parametrize("retention_s", [0, 5])
+def test_clean_now_removes_a_tombstone_that_expires_at_once_although_new_ones_arrive(retention_s: int) -> None:
+    async def traffic(life: Life, partition: Partition) -> None:
+        for number in itertools.count():
+            await asyncio.sleep(0.1)
+            await write(life, partition, **{f"later {number}": None})
+
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            partition, began = await with_tombstone(life, retention_s), LoopClock().monotonic()
+            await write(life, partition, other=b"later")
+            running = asyncio.ensure_future(traffic(life, partition))
+            assert await life.running.engine.cleaner.clean_now() == []
+            running.cancel()
+            assert LoopClock().monotonic() - began >= retention_s
+            assert b"person" not in dict((await read(partition)).values())
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("end", ["waiting", "lowering the config"])
+def test_clean_now_reports_a_tombstone_for_as_long_as_it_must_be_readable(end: str) -> None:
+    async def scenario() -> None:
+        async with World().life(config=CONFIG) as life:
+            partition, cleaner = await with_tombstone(life, 100), life.running.engine.cleaner
+            await write(life, partition, other=b"later")
+            (problem,) = await cleaner.clean_now()
+            assert problem.startswith("t keeps tombstones with their keys until 20")
+            await asyncio.sleep(80)
+            assert await cleaner.clean_now() == [problem]
+            assert [*(await read(partition)).values()] == [(b"person", None), (b"other", b"later")]
+            if end == "waiting":
+                await asyncio.sleep(21)
+            else:
+                upserts = {"delete.retention.ms": "0"}
+                await life.control.submit(
+                    SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", upserts=upserts)
+                )
+            assert await cleaner.clean_now() == []
+            assert [*(await read(partition)).values()] == [(b"other", b"later")]
+
+    run_virtual(scenario())
+
+
+@story
+async def test_clean_now_reports_a_tombstone_that_ends_the_log() -> None:
+    async with World().life(config=CONFIG) as life:
+        partition, cleaner = await with_tombstone(life, 0), life.running.engine.cleaner
+        for _ in range(2):
+            (problem,) = await cleaner.clean_now()
+            assert problem.startswith("t-0 keeps its last record")
+        await write(life, partition, other=b"later")
+        assert await cleaner.clean_now() == []
+        assert [*(await read(partition)).values()] == [(b"other", b"later")]
