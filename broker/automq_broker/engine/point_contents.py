@@ -62,7 +62,8 @@ class PointContents:
         key = keys.point_key(point.number, point.created_ms)
         try:
             stored = await read_intact(
-                lambda: self._store.get_unless_unreadable(key, attempts=_READ_ATTEMPTS, is_hedged=False), decode_point
+                lambda: self._store.get_unless_unreadable(key, attempts=_READ_ATTEMPTS, is_hedged=False),
+                lambda data: decode_point(memoryview(data)),
             )
             state = await run_sliced(_state_of(stored))
             streams, has_earlier = await run_sliced(self._in_released_objects(state))

@@ -1,8 +1,8 @@
 """Decides when a partition needs log compaction, and up to which offset, from Kafka's rules and S3 request costs.
 
-There are no segments that must fill first, so a few new records in a small topic could trigger passes constantly. New
-records therefore wait until there are many, or for an hour, or for `segment.ms` if that is shorter. For erasure,
-the cleaner can force a pass that these rules would never start.
+Kafka does not compact the active segment, so a consumer that falls behind usually still gets every value. There are no
+segments here. Instead, new records wait until they would have closed one: until they reach `segment.bytes`, or the first
+is `segment.ms` old. For erasure, the cleaner can force a pass that these rules would never start.
 
 Source: LogCleanerManager (Kafka).
 """
@@ -21,6 +21,9 @@ from automq_broker.objects.object_types import ObjectKind
 
 MIB: Final = 1 << 20
 
+_SHORT_SEGMENT_MS: Final = 3_600_000
+"""A topic with a shorter `segment.ms` wants prompt passes, so they are not postponed."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CleaningConfig:
@@ -36,10 +39,9 @@ class CleaningConfig:
     piece_bytes: int = 8 * MIB
     """The size of a chunk that is read, filtered and held in memory at once."""
     head_ms: int = 60_000
-    """Younger objects are not cleaned, like Kafka's active segment, so a consumer that keeps up sees every record."""
-    worth_bytes: int = 32 * MIB
-    worth_age_ms: int = 3_600_000
-    """Dirty records wait until they reach `worth_bytes` or this age."""
+    """Younger objects are not cleaned, so a consumer that keeps up sees every record."""
+    worth_bytes: int = 1 << 62
+    """Dirty records of this size are due even if `segment.bytes` is larger. Internal topics set it."""
     split_rest_s_max: float = 900.0
     """After a split that rewrote many bytes of streams that were not due, the next split collects streams for up to this
     long.
@@ -183,7 +185,7 @@ def judge(
     return dirty_range._replace(
         is_due=is_due or has_old_object(dirty_range.end),
         is_nearly_due=not is_due and bool(too_young) and is_due_with(length_of(too_young)),
-        slack_ms=0 if policy.segment_ms < config.worth_age_ms else max(left_ms, 0),
+        slack_ms=0 if policy.segment_ms < _SHORT_SEGMENT_MS else max(left_ms, 0),
     )
 
 
@@ -211,7 +213,7 @@ def _is_worth_a_pass(
     """Whether the dirty range, plus `more_bytes`, is large or old enough and exceeds the minimum dirty ratio."""
     more = dirt._replace(dirty_bytes=dirt.dirty_bytes + more_bytes, total_bytes=dirt.total_bytes + more_bytes)
     is_large = more.dirty_bytes >= min(policy.segment_bytes, config.worth_bytes)
-    is_aged = age_ms >= min(policy.segment_ms, config.worth_age_ms)
+    is_aged = age_ms >= policy.segment_ms
     return (is_large or is_aged) and more.ratio > policy.min_cleanable_dirty_ratio
 
 

@@ -37,9 +37,7 @@ Loading does not depend on this retention: see `coordinators.log_reader.read_lat
 _SHARE_POLICY: Final = replace(_POLICY, segment_bytes=8 * MIB)
 """Share state is cleaned sooner, because acknowledgements time out while their partition loads."""
 
-ROUND: Final = CleaningConfig(
-    head_ms=0, worth_bytes=256 * 1024, worth_age_ms=_NEVER, split_rest_s_max=0.0, object_age_ms_max=86_400_000
-)
+ROUND: Final = CleaningConfig(head_ms=0, worth_bytes=256 * 1024, split_rest_s_max=0.0, object_age_ms_max=86_400_000)
 """The thresholds of a periodic round.
 
 COST: a pass first rewrites shared objects, so all but the busiest partitions wait for a round, which does that once.

@@ -76,13 +76,14 @@ def test_partitions_are_first_split_out_of_shared_objects_and_others_untouched()
     ("configs", "wait_s", "is_due"),
     [
         ({}, 0, False),
-        ({}, HOUR_S + 1, True),
+        ({}, 2 * HOUR_S, False),
+        ({"segment_ms": "3600000"}, HOUR_S + 1, True),
         ({"segment_ms": "1000"}, 2, True),
         ({"segment_ms": "1000", "min_compaction_lag_ms": "60000"}, 2, False),
         ({"segment_ms": "1000", "min_compaction_lag_ms": "60000"}, 61, True),
-        ({"min_cleanable_dirty_ratio": "1"}, 2 * HOUR_S, False),
+        ({"min_cleanable_dirty_ratio": "1", "segment_ms": "3600000"}, 2 * HOUR_S, False),
         ({"min_cleanable_dirty_ratio": "1", "max_compaction_lag_ms": "60000"}, 61, True),
-        ({"cleanup_policy": "compact,delete"}, HOUR_S + 1, True),
+        ({"cleanup_policy": "compact,delete", "segment_ms": "3600000"}, HOUR_S + 1, True),
         ({"cleanup_policy": "delete"}, 2 * HOUR_S, False),
     ],
 )
