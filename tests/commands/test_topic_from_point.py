@@ -65,6 +65,7 @@ def test_a_topic_that_lost_its_records_to_retention_comes_back_for_its_clients(t
         wait_until(lambda: "following" in automq("link", "status", "old", *admin).out, _PATIENCE_S, "the copy")
         _succeeds(automq("link", "promote", "old", "orders", "--producers-stopped", *admin))
         _succeeds(automq("link", "delete", "old", *admin))
+        assert shell("topic", "describe", "orders", "--json").json[0]["is_held"]
 
         _in_transaction(live, "afterwards").commit_transaction(_PATIENCE_S)
         assert _committed(live, "orders") == {0: "a", 1: "b", 4: "afterwards"}

@@ -11,6 +11,9 @@ FORECAST_S: Final = 30.0
 
 RELEASE_COMMAND: Final = "automq cluster release-holds"
 
+CLUSTER_HOLD_ENTRY: Final = "automq.cluster.retention.hold"
+"""A read-only entry of every topic's configs while the cluster's retention is on hold. A link then holds its copies."""
+
 UNFINISHED_RESTORE: Final = (
     "the bucket prefix holds an unfinished restore: wait for `automq restore`, or run it again if it was stopped"
 )

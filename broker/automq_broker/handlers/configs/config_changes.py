@@ -12,6 +12,7 @@ from automq_broker.concurrency.time_slicer import TimeSlicer
 from automq_broker.contract import tables
 from automq_broker.contract.durability import TOPIC_CONFIG, Durability
 from automq_broker.contract.durability_report import READ_ONLY_ENTRIES
+from automq_broker.contract.restore import CLUSTER_HOLD_ENTRY
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.handlers.authorization import Operation
 from automq_broker.handlers.common.linked_topics import refuse_if_linked
@@ -171,7 +172,7 @@ def _without_read_only_entries(change: Change, context: RequestContext) -> Chang
     if wants_hold != is_held:
         message = f"{HOLD_CONFIG} is read-only: a restore sets it, and `automq topic release` removes it."
         raise ClientFault(ErrorCode.INVALID_CONFIG, message)
-    ignored = {*READ_ONLY_ENTRIES, HOLD_CONFIG, *tables.READ_ONLY_ENTRIES}
+    ignored = {*READ_ONLY_ENTRIES, HOLD_CONFIG, CLUSTER_HOLD_ENTRY, *tables.READ_ONLY_ENTRIES}
     return replace(change, upserts={key: new for key, new in change.upserts.items() if key not in ignored})
 
 

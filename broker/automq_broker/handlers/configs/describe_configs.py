@@ -18,7 +18,7 @@ from functools import cached_property
 
 from automq_broker.contract import tables
 from automq_broker.contract.config_rows import ConfigRow, ConfigSource, ConfigType
-from automq_broker.contract.restore import RELEASE_COMMAND, Hold
+from automq_broker.contract.restore import CLUSTER_HOLD_ENTRY, RELEASE_COMMAND, Hold
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, group_named, topic_named
 from automq_broker.handlers.common.config_entries import group_rows, topic_config_names, topic_row, topic_rows
@@ -57,6 +57,11 @@ _RESOURCE_COST = 6
 _ENTRY_COST = 20
 _HOLD_ROW = trash_resource.read_only_row(
     HOLD_CONFIG, "true", "Retention and compaction are paused since a restore. `automq topic release` ends that."
+)
+_CLUSTER_HOLD_ROW = trash_resource.read_only_row(
+    CLUSTER_HOLD_ENTRY,
+    "true",
+    f"Retention and compaction are paused in the whole cluster. `{RELEASE_COMMAND}` ends that.",
 )
 _TABLE_HOLD_ROW = trash_resource.read_only_row(
     tables.HOLD, "true", f"The table is halted since the cluster was restored. `{RELEASE_COMMAND}` ends that."
@@ -147,6 +152,9 @@ class _Describer:
             rows = yield from mapped(lambda each: self._encode(durability_row(*each)), durability, _ENTRY_COST)
             if HOLD_CONFIG in configs and (not wanted or HOLD_CONFIG in wanted):
                 rows.append(self._encode(_HOLD_ROW))
+            is_cluster_held = restored.is_held(self._context.services.metadata.state, Hold.RETENTION)
+            if is_cluster_held and (not wanted or CLUSTER_HOLD_ENTRY in wanted):
+                rows.append(self._encode(_CLUSTER_HOLD_ROW))
             is_table_held = restored.is_held(self._context.services.metadata.state, Hold.TABLES)
             if is_table_held and tables.is_enabled(configs) and (not wanted or tables.HOLD in wanted):
                 rows.append(self._encode(_TABLE_HOLD_ROW))

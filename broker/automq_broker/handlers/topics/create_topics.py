@@ -29,6 +29,7 @@ from automq_broker.concurrency.many_tasks import results_of, start_each
 from automq_broker.concurrency.time_slicer import TimeSlicer
 from automq_broker.contract import tables
 from automq_broker.contract.durability_report import READ_ONLY_ENTRIES, replication_warning
+from automq_broker.contract.restore import CLUSTER_HOLD_ENTRY
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.handlers.authorization import Operation, may_create_topic, topic_named
@@ -66,7 +67,7 @@ from automq_broker.wire.schema import ZERO_UUID
 log = logging.getLogger(__name__)
 
 _DEFAULT = -1
-_IGNORED_CONFIGS = READ_ONLY_ENTRIES | {HOLD_CONFIG, *tables.READ_ONLY_ENTRIES}
+_IGNORED_CONFIGS = READ_ONLY_ENTRIES | {HOLD_CONFIG, CLUSTER_HOLD_ENTRY, *tables.READ_ONLY_ENTRIES}
 """The read-only entries of DescribeConfigs, which a tool that clones a topic sends back."""
 
 _REPLICAS_MAX = 32

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from automq_broker.contract import durability, trash
+from automq_broker.contract import durability, restore, trash
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.link.source import ConfigValue
 from automq_broker.metadata.configs.topic import (
@@ -50,6 +50,8 @@ def copied_configs(source: Mapping[str, ConfigValue], default_config: Callable[[
     if _OLD_TIMESTAMP_LIMIT in source and _TIMESTAMP_LIMITS[0] not in source:
         others = {name: config for name, config in source.items() if name != _OLD_TIMESTAMP_LIMIT}
         source = others | dict.fromkeys(_TIMESTAMP_LIMITS, source[_OLD_TIMESTAMP_LIMIT])
+    if restore.CLUSTER_HOLD_ENTRY in source:
+        source = {**source, trash.HOLD_CONFIG: source[restore.CLUSTER_HOLD_ENTRY]}
     values, dropped, guarantees = {}, [], []
     for name, (value, is_set_on_topic) in source.items():
         if name in _GUARANTEES:

@@ -79,6 +79,14 @@ def missing(context: Context, link: Link, topics: Sequence[Linked], *, is_failov
     ]
 
 
+def hold_warnings(context: Context, topics: Sequence[Linked]) -> list[LinkProblem]:
+    """Return a warning that names the topics whose retention is on hold, if there are any."""
+    state = context.metadata.state
+    held = [each.name for each in topics if HOLD_CONFIG in state.configs(ResourceType.TOPIC, each.name)]
+    message = f"retention and compaction stay on hold until you run `automq topic release`: {listed(held)}"
+    return [problem("", "RetentionHeld", message)] if held else []
+
+
 async def give(context: Context, link: Link, topics: Sequence[Linked], *, is_failover: bool) -> list[str]:
     """Set the guarantees that this cluster can give, and say why each of the others was not set."""
     state, refusals = context.metadata.state, []

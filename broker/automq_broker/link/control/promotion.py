@@ -110,6 +110,7 @@ async def _check(
         refused = (await sync_configs(context, link, [each.name for each in batch])).refused
         plan.problems += (problem(name, "PolicyViolation", why) for name, why in refused.items())
     plan.problems += guarantees.missing(context, link, batch, is_failover=False)
+    plan.warnings += guarantees.hold_warnings(context, batch)
 
 
 def _copy_problem(linked: Linked, measured: Measurement) -> api.LinkProblem | None:

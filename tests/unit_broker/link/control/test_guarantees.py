@@ -140,7 +140,7 @@ def test_the_copy_of_a_held_topic_is_held_until_one_of_them_is_released():
         del world.source_topic.configs[HOLD_CONFIG]
         await world.until(lambda: not is_held())
         world.source_topic.configs[HOLD_CONFIG] = "true"
-        await world.start_promotion(producers_stopped=True)
+        assert reasons((await world.start_promotion(producers_stopped=True)).warnings) == [("", "RetentionHeld")]
         await world.promoted()
         del world.source_topic.configs[HOLD_CONFIG]
         await asyncio.sleep(11)
