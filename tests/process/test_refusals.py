@@ -9,7 +9,7 @@ import pytest
 from automq_broker import cli
 from automq_broker.metadata.serde.head import MAGIC
 from fakes.processes.broker_process import BrokerProcess
-from fakes.storage.faulty_s3 import BAD_KEY, FORBIDDEN, NO_BUCKET, FaultyS3, faulty_s3
+from fakes.storage.faulty_s3 import BAD_KEY, BUCKET, FORBIDDEN, NO_BUCKET, FaultyS3, client_of, faulty_s3
 from process.refusals import refusal
 
 STOCK = """\
@@ -244,3 +244,15 @@ def test_config_refuses_what_serve_refuses_with_the_same_line(tmp_path: Path, se
     assignments = [f"--set={key}={value}" for key, value in settings.items()]
     assert cli.run(["config", "--data", str(tmp_path / "data"), *assignments]) == cli.REFUSED
     assert capsys.readouterr().err.splitlines()[-1] == line
+
+
+def test_a_new_cluster_refuses_a_bucket_whose_lifecycle_rule_expires_records(tmp_path: Path, s3: FaultyS3) -> None:
+    control = client_of(s3)
+    control.create_bucket(Bucket="expiring")
+    rule = {"ID": "monthly", "Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 30}}
+    control.put_bucket_lifecycle_configuration(Bucket="expiring", LifecycleConfiguration={"Rules": [rule]})
+    line = refusal(
+        BrokerProcess(tmp_path, bucket=s3.uri(prefix="").replace(BUCKET, "expiring", 1), environment=s3.environment)
+    )
+    assert "lifecycle rule monthly expires objects" in line
+    assert not control.list_objects_v2(Bucket="expiring", Prefix="meta/")["KeyCount"]

@@ -37,7 +37,7 @@ from automq_broker.contract.adopt import AdoptOutcome, AdoptReport
 from automq_broker.controller.clock import ClusterClock
 from automq_broker.controller.config import Identity
 from automq_broker.controller.node import MetadataNode
-from automq_broker.controller.secret_check import SecretCheck
+from automq_broker.controller.ownership import OwnershipCheck, Proofs
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.dependencies import Budgets, EngineDependencies
 from automq_broker.engine.lifecycle.survivor import NewRequests
@@ -219,9 +219,9 @@ async def _following(
         volume_uuid=uuid.UUID(int=0),
         is_candidate=False,
     )
-    check = SecretCheck(secrets.verifiers)
+    check = OwnershipCheck(Proofs(verifiers=secrets.verifiers))
     metadata = MetadataNode(
-        bucket, ClusterClock(SystemClock()), identity, peers, cluster_config(settings), rng=rng, secrets=check
+        bucket, ClusterClock(SystemClock()), identity, peers, cluster_config(settings), rng=rng, ownership=check
     )
     try:
         await metadata.start()

@@ -18,6 +18,8 @@ from typing import TYPE_CHECKING
 
 from automq_broker import compiled
 from automq_broker.adapters.bucket.metered import MeteredBucket
+from automq_broker.adapters.bucket.uri import parse_bucket_uri
+from automq_broker.adapters.data_directory import DataDirectory
 from automq_broker.adapters.missing_bucket import refuse_missing_cluster_directory
 from automq_broker.adapters.process.buffer_pool import SlabPool
 from automq_broker.adapters.process.event_loop import freeze_gc
@@ -31,7 +33,7 @@ from automq_broker.adapters.wal.s3.device import S3WalDevice
 from automq_broker.admin.policy_actions import refresh_static_defaults
 from automq_broker.assembly import config
 from automq_broker.assembly.admin_pages import AdminPages
-from automq_broker.assembly.bucket import checked_bucket, has_clock
+from automq_broker.assembly.bucket import check_store_of_new_cluster, checked_bucket, has_clock
 from automq_broker.assembly.client_zones import follow_broker_zones
 from automq_broker.assembly.cost import build_cost
 from automq_broker.assembly.erasure import build_erasure
@@ -54,7 +56,8 @@ from automq_broker.contract.takeover import Survivor
 from automq_broker.controller.balancing.balancer import Balancer, BalancerConfig
 from automq_broker.controller.config import Identity as ControlIdentity
 from automq_broker.controller.node import MetadataNode
-from automq_broker.controller.secret_check import SecretCheck, no_secret
+from automq_broker.controller.ownership import OwnershipCheck, Proofs
+from automq_broker.controller.startup.first_term import FirstTermChecks
 from automq_broker.controller.startup.preflight import preflight
 from automq_broker.engine.dependencies import EngineDependencies, Identity
 from automq_broker.engine.lifecycle import startup as engine_start
@@ -109,6 +112,7 @@ class Broker:
         self._workers = ThreadWorkers(_WORKER_THREADS)
         self._login_workers = login_workers()
         self._slabs = SlabPool(max_bytes=settings.cache.wal_cache_size + settings.cache.upload_memory_size)
+        self._directory = DataDirectory(settings.data_dir)
         self._running: RunningEngine | None = None
         self._bucket: MeteredBucket
         self._device: DirectWal | S3WalDevice
@@ -205,6 +209,7 @@ class Broker:
         await preflight(self._bucket, engine_start.registration(identity, superblock, self._device), self._rng)
         await self._clock.load(self._bucket, self._rng, has_clock=has_clock(self._settings.bucket_uri))
         await self._start_control(identity, superblock)
+        self._directory.remember(self.control.state.cluster_id)
         check_known(self.control.state)
         await recognize_wal(self._device, self.control.state, self._settings, is_adopter=False)
         self._configs = LiveConfigs(self._settings, self.control)
@@ -418,6 +423,7 @@ class Broker:
     async def _start_control(self, identity: Identity, superblock: Superblock | None) -> None:
         name = self._settings.inter_broker_listener or self.endpoints[0].listener
         endpoint = next(each for each in self.endpoints if each.listener == name)
+        is_unbound = self._settings.wal_bucket_uri is not None and not self._settings.node.cluster_id
         control_identity = ControlIdentity(
             node_id=identity.node_id,
             incarnation=identity.incarnation,
@@ -426,26 +432,45 @@ class Broker:
             volume_uuid=leadership_uuid(self._device, identity.volume_uuid),
             wal_cluster_id="" if superblock is None else superblock.cluster_id,
             named_cluster_id=self._settings.node.cluster_id or "",
+            remembered_cluster_id=self._directory.cluster_id if is_unbound else "",
         )
-        secrets = self._secret_check()
+        ownership, checks = self._ownership_check(superblock), FirstTermChecks(self._check_stores)
         if self._inter_broker is None:
             config = cluster_config(self._settings)
             self._control = MetadataNode(
-                self._bucket, self._clock, control_identity, config=config, rng=self._rng, secrets=secrets
+                self._bucket,
+                self._clock,
+                control_identity,
+                config=config,
+                rng=self._rng,
+                ownership=ownership,
+                checks=checks,
             )
             await self._control.start()
             return
-        self._control = self._inter_broker.make_metadata(self._bucket, control_identity, secrets)
+        self._control = self._inter_broker.make_metadata(self._bucket, control_identity, ownership, checks)
         await self._control.start()
         await self._inter_broker.serve()
 
-    def _secret_check(self) -> SecretCheck:
-        wal_bucket = self._bucket.wal_bucket
-        return SecretCheck(
-            no_secret if self._inter_broker is None else self._inter_broker.secrets.verifiers,
-            None if wal_bucket is None else ObjectStore(wal_bucket, self._rng, METADATA),
-            self._pages.starting,
+    def _ownership_check(self, superblock: Superblock | None) -> OwnershipCheck:
+        settings, wal_bucket = self._settings, self._bucket.wal_bucket
+        if self._inter_broker is None:
+            self._directory.create_id()
+        proofs = Proofs(
+            verifiers=None if self._inter_broker is None else self._inter_broker.secrets.verifiers,
+            directory_id=self._directory.directory_id,
+            names_cluster=bool(settings.node.cluster_id),
+            holds_bucket=self._directory.holds(settings.bucket_uri),
+            disk_uuid=superblock.volume_uuid if superblock is not None and wal_bucket is None else None,
         )
+        wal_store = None if wal_bucket is None else ObjectStore(wal_bucket, self._rng, METADATA)
+        return OwnershipCheck(proofs, wal_store, self._pages.starting)
+
+    async def _check_stores(self) -> None:
+        uri, wal_uri = self._settings.bucket_uri, self._settings.wal_bucket_uri
+        await check_store_of_new_cluster(self._bucket, uri, self._pages.starting)
+        if self._bucket.wal_bucket and wal_uri and parse_bucket_uri(wal_uri) != parse_bucket_uri(uri):
+            await check_store_of_new_cluster(self._bucket.wal_bucket, wal_uri, self._pages.starting)
 
     def _dependencies(self) -> EngineDependencies:
         return EngineDependencies(

@@ -5,16 +5,19 @@ import contextlib
 import logging
 import random
 import uuid
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import partial
+from typing import TypeVar
 
 from automq_broker.adapters.bucket.metered import MeteredBucket
-from automq_broker.adapters.bucket.selftest import check_bucket, detect_features
+from automq_broker.adapters.bucket.selftest import check_bucket, check_for_new_cluster, detect_features
 from automq_broker.adapters.bucket.uri import DirectoryLocation, open_bucket, parse_bucket_uri
 from automq_broker.adapters.process.io_threads import OBJECT_CONCURRENCY, BucketConcurrency
 from automq_broker.concurrency.backoff import Backoff
 from automq_broker.kernel.errors import Refused
 from automq_broker.ports import Bucket, BucketDenied, BucketUnavailable
 
+T = TypeVar("T")
 log = logging.getLogger("automq.broker")
 
 _FIRST_DELAY_S = 0.5
@@ -46,7 +49,7 @@ async def checked_bucket(
         if check_s != 0:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(check_s):
-                    _warn(await _check(bucket, is_local=is_local, report_status=report_status))
+                    _warn(await _check(partial(check_bucket, bucket), is_local=is_local, report_status=report_status))
         learning = asyncio.create_task(_learn(opened))  # in the background: startup does not need the result
         try:
             yield bucket
@@ -61,6 +64,15 @@ def has_clock(uri: str) -> bool:
     return not isinstance(parse_bucket_uri(uri), DirectoryLocation)
 
 
+async def check_store_of_new_cluster(bucket: MeteredBucket, uri: str, report_status: Callable[[str], None]) -> None:
+    """Raise Refused if a new cluster could lose records in this bucket. Outages are waited out as in `checked_bucket`.
+
+    A directory needs no check: its listings and locks are the broker's own.
+    """
+    if not isinstance(parse_bucket_uri(uri), DirectoryLocation):
+        await _check(partial(check_for_new_cluster, bucket.inner), is_local=False, report_status=report_status)
+
+
 async def _learn(bucket: Bucket) -> None:
     _warn(await detect_features(bucket, uuid.uuid4().hex))
 
@@ -70,12 +82,12 @@ def _warn(reasons: Sequence[str]) -> None:
         log.warning("the bucket works, but has a limitation or a risky setting: %s", reason)
 
 
-async def _check(bucket: Bucket, *, is_local: bool, report_status: Callable[[str], None]) -> list[str]:
+async def _check(check: Callable[[str], Awaitable[T]], *, is_local: bool, report_status: Callable[[str], None]) -> T:
     backoff = Backoff(_FIRST_DELAY_S, _DELAY_S_MAX, random.Random())
     nonce = uuid.uuid4().hex
     while True:
         try:
-            return await check_bucket(bucket, nonce)
+            return await check(nonce)
         except BucketUnavailable as error:
             if is_local:
                 raise Refused(f"the bucket cannot be used: {error}") from error

@@ -19,7 +19,8 @@ from automq_broker.controller.broker_rpc import BrokerRpcClient
 from automq_broker.controller.config import ClusterConfig, ControllerConfig, Identity
 from automq_broker.controller.heartbeat import heartbeats
 from automq_broker.controller.node import MetadataNode
-from automq_broker.controller.secret_check import SecretCheck
+from automq_broker.controller.ownership import OwnershipCheck
+from automq_broker.controller.startup.first_term import FirstTermChecks
 from automq_broker.engine.lifecycle.startup import RunningEngine
 from automq_broker.engine.lifecycle.survivor import TakeoverRunner
 from automq_broker.engine.partitions.load_report import LoadReport
@@ -94,7 +95,9 @@ class InterBroker:
         """Bind the port. No connection is accepted before `serve`."""
         return self._server.bind()
 
-    def make_metadata(self, bucket: Bucket, identity: Identity, secrets: SecretCheck) -> MetadataNode:
+    def make_metadata(
+        self, bucket: Bucket, identity: Identity, ownership: OwnershipCheck, checks: FirstTermChecks
+    ) -> MetadataNode:
         """Create this process's metadata node, without starting it."""
         self._peers = WirePeers(
             node_id=identity.node_id,
@@ -104,7 +107,14 @@ class InterBroker:
             tls=caller_tls(self._settings),
         )
         self._metadata = MetadataNode(
-            bucket, self._clock, identity, self._peers, cluster_config(self._settings), rng=self._rng, secrets=secrets
+            bucket,
+            self._clock,
+            identity,
+            self._peers,
+            cluster_config(self._settings),
+            rng=self._rng,
+            ownership=ownership,
+            checks=checks,
         )
         listener = self._settings.inter_broker_listener or ""
         self._calls = BrokerRpcClient(self._metadata, self._peers, self._peers.hang_up, listener)

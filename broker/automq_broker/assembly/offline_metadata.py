@@ -6,15 +6,17 @@ import uuid
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from random import Random
 
 from automq_broker.adapters.clock import SystemClock
 from automq_broker.adapters.missing_bucket import refuse_missing_cluster_directory
-from automq_broker.assembly.bucket import checked_bucket
+from automq_broker.assembly.bucket import check_store_of_new_cluster, checked_bucket
 from automq_broker.controller.clock import ClusterClock
 from automq_broker.controller.config import ControllerConfig, Identity
 from automq_broker.controller.log.head_store import HeadStore
 from automq_broker.controller.node import MetadataNode
+from automq_broker.controller.startup.first_term import FirstTermChecks
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.rows import NodeStatus
@@ -42,7 +44,8 @@ async def metadata_without_brokers(settings: Settings) -> AsyncIterator[Metadata
     try:
         async with asyncio.timeout(_TIMEOUT_S), checked_bucket(settings.bucket_uri, log.info) as bucket:
             identity = _identity(settings, await _free_head(bucket))
-            metadata = MetadataNode(bucket, ClusterClock(SystemClock()), identity, rng=Random())
+            checks = FirstTermChecks(partial(check_store_of_new_cluster, bucket, settings.bucket_uri, log.info))
+            metadata = MetadataNode(bucket, ClusterClock(SystemClock()), identity, rng=Random(), checks=checks)
             try:
                 await metadata.start()
                 yield metadata

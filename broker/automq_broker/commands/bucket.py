@@ -42,7 +42,7 @@ Examples:
 def check(uri: str, as_json: bool) -> None:
     """Test whether a bucket can hold a cluster.
 
-    Runs a broker's startup check and tests with concurrent writers, and lists what no test can show. It uses the same
+    Runs the checks of a new cluster, and lists what no test can show. It uses the same
     credentials as a broker. It writes and deletes a few small objects below selftest/, so it is safe beside a running
     cluster.
 
@@ -65,7 +65,7 @@ def check(uri: str, as_json: bool) -> None:
     if Severity.REQUIRED in failed:
         raise Refused("this bucket cannot hold a cluster: a broker refuses to start on it")
     if not is_usable:
-        raise Refused("do not use this bucket: a broker starts on it, but can lose records")
+        raise Refused("do not use this bucket: a cluster can lose records on it, and a new one refuses it")
     if not as_json:
         click.echo(f"The bucket is usable{', with the limits above' if failed or warnings else ''}.")
 

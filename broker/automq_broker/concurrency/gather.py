@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Sequence
 
 
-async def gather_or_cancel(tasks: Sequence["asyncio.Task[None]"]) -> None:
+async def gather_or_cancel(tasks: Sequence["asyncio.Task[object]"]) -> None:
     """Wait for all tasks. On the first error, cancel the others and raise it.
 
     A TaskGroup is not used because it can raise a task's error in place of the cancellation at shutdown.

@@ -19,6 +19,6 @@ A broker cannot detect that its image is stale. So retention, the log cleaner, t
 that are computed from current values first submit `metadata.commands.CATCH_UP`, which changes nothing.
 
 `election` replaces a failed controller, `log` loads and snapshots the metadata, `balancing` moves partitions, `startup`
-has the checks before the first command, `secret_check` keeps out processes with another inter-broker secret,
+has the checks before the first command, `ownership` keeps out the processes of other deployments,
 `clock` keeps the time for deletions, `heartbeat` reports liveness, and `broker_rpc` calls other brokers.
 """

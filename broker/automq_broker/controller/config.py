@@ -49,6 +49,8 @@ class Identity:
     wal_cluster_id: str = ""
     named_cluster_id: str = ""
     """The configured id of the cluster to join, if any."""
+    remembered_cluster_id: str = ""
+    """The id in the data directory, if nothing else says which cluster the bucket must hold."""
     is_candidate: bool = True
     """Whether the process may become the active controller. An adopter only follows, and never creates a cluster."""
 

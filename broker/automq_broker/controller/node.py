@@ -15,7 +15,7 @@ from typing import Any, TypeVar, cast
 
 from automq_broker.controller.active import liveness_marks
 from automq_broker.controller.active.broker_fencing import OverdueNode, proposals
-from automq_broker.controller.active.leadership import ControllerLeadership
+from automq_broker.controller.active.leadership import BucketChecks, ControllerLeadership
 from automq_broker.controller.active.service import MetadataService, quorum_of
 from automq_broker.controller.active.takeover_grants import TakeoverGrants, has_wal_in_bucket
 from automq_broker.controller.active.term import CommandOutcome, Term
@@ -29,7 +29,7 @@ from automq_broker.controller.log.head_store import HeadConflict, HeadStore
 from automq_broker.controller.log.image import MetadataImage
 from automq_broker.controller.log.snapshots import TermCounters
 from automq_broker.controller.metrics import ControlStatistics, statistics
-from automq_broker.controller.secret_check import SecretCheck
+from automq_broker.controller.ownership import OwnershipCheck
 from automq_broker.controller.startup.bucket_identity import BucketIdentityCheck
 from automq_broker.kernel.errors import AutomqError, Bug, Retry
 from automq_broker.metadata import takeovers
@@ -82,7 +82,8 @@ class MetadataNode:
         config: ClusterConfig | None = None,
         *,
         rng: Random | None = None,
-        secrets: SecretCheck | None = None,
+        ownership: OwnershipCheck | None = None,
+        checks: BucketChecks | None = None,
     ) -> None:
         self.identity = identity
         self.role = Role.LOADING
@@ -93,7 +94,7 @@ class MetadataNode:
         self._rng = rng if rng is not None else Random()
         self._bucket = HeadStore(bucket, self._rng, self.config.control)
         self._leadership = ControllerLeadership(
-            self._bucket, clock, identity, self.config.control, self._rng, secrets or SecretCheck()
+            self._bucket, clock, identity, self.config.control, self._rng, ownership or OwnershipCheck(), checks
         )
         self._image = MetadataImage(self.config.control.recent_bytes)
         self._is_alone = peers is None

@@ -18,6 +18,8 @@ RESTORE_KEY = "meta/restore"
 DELTA_PREFIX = "meta/delta/"
 SNAPSHOT_PREFIX = "meta/snapshot/"
 DATA_PREFIX = "data/"
+DATA_PREFIXES = 256
+"""The number of prefixes below DATA_PREFIX. See `data_key`."""
 WAL_PREFIX = "wal/"
 PRODUCERS_PREFIX = "producers/"
 POINTS_PREFIX = "points/"

@@ -13,7 +13,8 @@ from automq_broker.controller.heartbeat import heartbeats
 from automq_broker.controller.log.head_store import HeadStore
 from automq_broker.controller.log.loader import load_state
 from automq_broker.controller.node import MetadataNode
-from automq_broker.controller.secret_check import SecretCheck
+from automq_broker.controller.ownership import OwnershipCheck
+from automq_broker.controller.startup.first_term import FirstTermChecks
 from automq_broker.kernel.errors import AutomqError, Refused
 from automq_broker.metadata.commands import ConfirmWal, NodeRecovered, RegisterNode
 from automq_broker.metadata.invariants import findings
@@ -92,7 +93,8 @@ class ClusterWorld:
         *,
         wal: str = "",
         faults: Faults | None = None,
-        secrets: SecretCheck | None = None,
+        ownership: OwnershipCheck | None = None,
+        checks: FirstTermChecks | None = None,
         **changes: Any,
     ) -> Member:
         """A process of a node on the node's own volume; `wal` is the cluster id that its superblock names."""
@@ -110,7 +112,14 @@ class ClusterWorld:
         rng = Random(self._seed * 1000 + self._lives)
         identity = Identity(**(fields | changes))
         node = MetadataNode(
-            bucket, self.clock, identity, self.network.peers(endpoint), self.config, rng=rng, secrets=secrets
+            bucket,
+            self.clock,
+            identity,
+            self.network.peers(endpoint),
+            self.config,
+            rng=rng,
+            ownership=ownership,
+            checks=checks,
         )
         member = Member(node, bucket, endpoint)
         self.members.append(member)

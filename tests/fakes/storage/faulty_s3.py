@@ -138,7 +138,7 @@ def faulty_s3() -> Iterator[FaultyS3]:
     thread = threading.Thread(target=http.serve_forever, args=(_SHUTDOWN_POLL_S,), daemon=True)
     thread.start()
     try:
-        _client(server).create_bucket(Bucket=BUCKET)
+        client_of(server).create_bucket(Bucket=BUCKET)
         yield server
     finally:
         http.shutdown()
@@ -146,7 +146,7 @@ def faulty_s3() -> Iterator[FaultyS3]:
         http.server_close()
 
 
-def _client(server: FaultyS3) -> Any:
+def client_of(server: FaultyS3) -> Any:
     import boto3
 
     return boto3.client(

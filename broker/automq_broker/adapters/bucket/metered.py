@@ -57,7 +57,7 @@ class MeteredBucket:
     """Wraps a bucket and records metrics for its calls. Errors pass through. Belongs to one event loop."""
 
     def __init__(self, inner: Bucket) -> None:
-        self._inner = inner
+        self.inner = inner
         self._calls: Counter[tuple[str, str]] = Counter()
         self._durations: dict[str, Histogram] = {}
         # Callers retry, so a kind of call stays here until it succeeds or is abandoned.
@@ -76,25 +76,25 @@ class MeteredBucket:
 
     async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
         """See Bucket.get."""
-        data = await self._count("get", (key, start), self._inner.get(key, start, end))
+        data = await self._count("get", (key, start), self.inner.get(key, start, end))
         self.bytes_in += len(data)
         return data
 
     async def get_with_etag(self, key: str) -> tuple[bytes, str]:
         """See Bucket.get_with_etag."""
-        data, etag = await self._count("get", key, self._inner.get_with_etag(key))
+        data, etag = await self._count("get", key, self.inner.get_with_etag(key))
         self.bytes_in += len(data)
         return data, etag
 
     async def put(self, key: str, segments: Sequence[Buffer], *, if_absent: bool = False) -> str:
         """See Bucket.put."""
-        etag = await self._count("put", key, self._inner.put(key, segments, if_absent=if_absent))
+        etag = await self._count("put", key, self.inner.put(key, segments, if_absent=if_absent))
         self.bytes_out += sum(map(len, segments))
         return etag
 
     async def put_if_match(self, key: str, data: bytes, etag: str) -> str:
         """See Bucket.put_if_match."""
-        new_etag = await self._count("put_if_match", (key, etag), self._inner.put_if_match(key, data, etag))
+        new_etag = await self._count("put_if_match", (key, etag), self.inner.put_if_match(key, data, etag))
         self.bytes_out += len(data)
         return new_etag
 
@@ -104,32 +104,32 @@ class MeteredBucket:
         A success counts as the requests that S3 bills: one per part, and two for the upload. A failure counts as one,
         and is never reported as `trouble`, because callers can upload the bytes instead.
         """
-        await self._count(_COMPOSE, key, self._inner.compose(key, parts))
+        await self._count(_COMPOSE, key, self.inner.compose(key, parts))
         self._calls[_COMPOSE, "ok"] += len(parts) + 1
         self.bytes_out += sum(part_size(part) for part in parts if not isinstance(part, CopiedRange))
 
     async def head(self, key: str) -> ObjectStat:
         """See Bucket.head."""
-        return await self._count("head", key, self._inner.head(key))
+        return await self._count("head", key, self.inner.head(key))
 
     async def list(self, prefix: str, start_after: str = "") -> list[ObjectStat]:
         """See Bucket.list."""
-        return await self._count("list", (prefix, start_after), self._inner.list(prefix, start_after))
+        return await self._count("list", (prefix, start_after), self.inner.list(prefix, start_after))
 
     async def delete_many(self, keys: Sequence[str]) -> None:
         """See Bucket.delete_many."""
-        await self._count("delete", tuple(keys[:1]), self._inner.delete_many(keys), keys=len(keys))
+        await self._count("delete", tuple(keys[:1]), self.inner.delete_many(keys), keys=len(keys))
 
     async def close(self) -> None:
         """See Bucket.close."""
-        await self._inner.close()
+        await self.inner.close()
 
     async def probe(self, key: str, timeout_s: float) -> None:
         """Read one byte to check that the bucket responds.
 
         Raises as `get` does, but never sets `denial`: no request depends on a probe.
         """
-        await self._count(_PROBE, key, _within(timeout_s, self._inner.get(key, 0, 1)))
+        await self._count(_PROBE, key, _within(timeout_s, self.inner.get(key, 0, 1)))
 
     @property
     def trouble(self) -> str | None:

@@ -9,12 +9,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import partial
+from typing import Protocol, runtime_checkable
 
 from automq_broker.bucket_client.retries import REWRITE_PAUSE_S, retry_briefly
 from automq_broker.concurrency.gather import gather_or_cancel
 from automq_broker.kernel.errors import AutomqError
 from automq_broker.objects.keys import SELFTEST_PREFIX
-from automq_broker.ports import Bucket, NotFound, PreconditionFailed
+from automq_broker.ports import Bucket, BucketUnavailable, NotFound, PreconditionFailed
 
 _FIRST = b"first"
 _WRITE_PAUSES_S = (REWRITE_PAUSE_S,) * 3
@@ -34,9 +35,17 @@ class Severity(Enum):
     REQUIRED = auto()
     """A broker refuses to start."""
     UNSAFE = auto()
-    """A broker starts, but can lose records."""
+    """A cluster can lose records. A new one is refused, and an existing one starts."""
     MINOR = auto()
     """A broker starts, and is safe unless someone deletes its objects."""
+
+
+@runtime_checkable
+class HasLifecycle(Protocol):
+    """The interface of a bucket client that can read its store's lifecycle rules."""
+
+    async def harmful_rules(self) -> Sequence[str]:
+        """Describe each rule that removes a cluster's live objects; none if the store does not reveal its rules."""
 
 
 class Sample:
@@ -195,18 +204,39 @@ async def _race_swaps(sample: Sample) -> None:
 
 
 async def _race(sample: Sample, key: str, write: Callable[[str, bytes], Awaitable[str]]) -> None:
-    """Send several conditional writes of one key at once. A winner whose response is lost counts as refused."""
+    """Send several conditional writes of one key at once. A winner whose response is lost counts as refused.
+
+    So does a throttled writer, because a store that allows one write per key and second throttles all but one.
+    """
     winners = []
 
-    async def compete(data: bytes) -> None:
-        if await _is_accepted(partial(write, key, data)):
-            winners.append(data)
+    async def send_all() -> None:
+        failures = []
 
-    await gather_or_cancel([asyncio.create_task(compete(b"writer %d" % number)) for number in range(_WRITERS)])
+        async def compete(data: bytes) -> None:
+            try:
+                await write(key, data)
+            except PreconditionFailed:
+                return
+            except BucketUnavailable as error:
+                failures.append(error)
+            else:
+                winners.append(data)
+
+        await gather_or_cancel([asyncio.create_task(compete(b"writer %d" % number)) for number in range(_WRITERS)])
+        if len(failures) == _WRITERS:
+            raise failures[0]
+
+    await retry_briefly(send_all, _WRITE_PAUSES_S)
     if len(winners) > 1:
         raise ProbeFailed(f"{len(winners)} of {_WRITERS} concurrent writers of one key won: conditions are not atomic")
     if winners and (await sample.read(key))[0] != winners[0]:
         raise ProbeFailed("a writer that was refused replaced the winner's object: conditions are not atomic")
+
+
+async def _lifecycle(sample: Sample) -> None:
+    if isinstance(sample.bucket, HasLifecycle) and (found := await sample.bucket.harmful_rules()):
+        raise ProbeFailed(f"{found[0]}. Remove the rule, or limit it to another prefix")
 
 
 async def _delete(sample: Sample) -> None:
@@ -230,8 +260,10 @@ _RACES = (
     Probe(f"only one of {_WRITERS} concurrent creates wins", Severity.UNSAFE, _race_creates),
     Probe(f"only one of {_WRITERS} concurrent swaps wins", Severity.UNSAFE, _race_swaps),
 )
+_LIFECYCLE = Probe("no readable lifecycle rule removes live objects", Severity.UNSAFE, _lifecycle)
 _DELETION = Probe("a deleted key is gone at once", Severity.REQUIRED, _delete)
 
 STARTUP_PROBES = (*_BASIC_PROBES, _DELETION)
 """A probe that is added here must not be REQUIRED, so that an upgrade never stops a cluster whose store has worked."""
-FULL_PROBES = (*_BASIC_PROBES, *_RACES, _DELETION)
+FULL_PROBES = (*_BASIC_PROBES, *_RACES, _LIFECYCLE, _DELETION)
+UNSAFE_PROBES = tuple(each for each in FULL_PROBES if each.severity is Severity.UNSAFE)

@@ -10,7 +10,16 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
-from automq_broker.adapters.bucket.probes import FULL_PROBES, STARTUP_PROBES, Probe, ProbeFailed, Sample, Severity
+from automq_broker.adapters.bucket.probes import (
+    FULL_PROBES,
+    STARTUP_PROBES,
+    UNSAFE_PROBES,
+    Probe,
+    ProbeFailed,
+    Sample,
+    Severity,
+)
+from automq_broker.concurrency.gather import gather_or_cancel
 from automq_broker.kernel.errors import AutomqError, Refused
 from automq_broker.objects.keys import SELFTEST_PREFIX
 from automq_broker.ports import Bucket, BucketDenied, BucketMissing, BucketUnavailable
@@ -60,6 +69,20 @@ async def check_bucket(bucket: Bucket, nonce: str) -> list[str]:
     return warnings
 
 
+async def check_for_new_cluster(bucket: Bucket, nonce: str) -> None:
+    """Run the probes that a store must also pass to get a new cluster. Raises as `check_bucket` does.
+
+    COST: they run together, in about 15 round trips.
+    """
+
+    async def require(probe: Probe) -> None:
+        if (problem := await _problem_of(probe, sample, must_finish=True)) is not None:
+            raise Refused(f"a new cluster could lose records in this bucket: {problem}")
+
+    async with _sample(bucket, nonce) as sample:
+        await gather_or_cancel([asyncio.create_task(require(probe)) for probe in UNSAFE_PROBES])
+
+
 async def examine_bucket(bucket: Bucket, nonce: str) -> list[Result]:
     """Run all probes, also after one has failed. Raises Refused if access is denied, and BucketUnavailable."""
     async with _sample(bucket, nonce) as sample:
@@ -86,7 +109,7 @@ async def _problem_of(probe: Probe, sample: Sample, *, must_finish: bool) -> str
 
 @contextlib.asynccontextmanager
 async def _sample(bucket: Bucket, nonce: str) -> AsyncIterator[Sample]:
-    """Yield the probes' objects. The last probe deletes them; if the block ends early, they are deleted here."""
+    """Yield the probes' objects. Those that no probe has deleted are deleted here."""
     sample = Sample(bucket, nonce)
     try:
         await sample.create()

@@ -11,17 +11,19 @@ import logging
 from collections.abc import Sequence
 from dataclasses import replace
 from random import Random
+from typing import Protocol
 
 from automq_broker.contract.restore import UNFINISHED_RESTORE
 from automq_broker.controller.config import ControllerConfig, Identity, KnownController
 from automq_broker.controller.log.head_store import ConfirmedHead, HeadConflict, HeadStore, MetadataLost
 from automq_broker.controller.log.snapshots import StoredSnapshot
-from automq_broker.controller.secret_check import SecretCheck
+from automq_broker.controller.ownership import OwnershipCheck
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata import features, takeovers, trash
 from automq_broker.metadata.records import Record
 from automq_broker.metadata.serde.head import Head, new_cluster_id
 from automq_broker.metadata.serde.record_codec import encode_batch
+from automq_broker.metadata.state import State
 from automq_broker.objects.keys import (
     DATA_PREFIX,
     DELTA_PREFIX,
@@ -42,6 +44,16 @@ _SMALL_DELTAS_MAX = 64
 """The most deltas that `log.deletions` adds between two snapshots. COST: each load and each read-back fetches them all."""
 
 
+class BucketChecks(Protocol):
+    """The checks of the bucket before a starting process first writes the head. They raise Refused."""
+
+    async def before_create(self) -> None:
+        """Check an empty prefix."""
+
+    async def before_first_term(self, bucket: HeadStore, found: ConfirmedHead, state: State) -> None:
+        """Check a head that no running controller has confirmed to this process. `state` is the head's."""
+
+
 class ControllerLeadership:
     """Acquires, uses and releases controller leadership for one broker, by conditional writes of one S3 object.
 
@@ -55,14 +67,16 @@ class ControllerLeadership:
         identity: Identity,
         config: ControllerConfig,
         rng: Random,
-        secrets: SecretCheck,
+        ownership: OwnershipCheck,
+        checks: BucketChecks | None,
     ) -> None:
         self._bucket = bucket
         self._clock = clock
         self._identity = identity
         self._config = config
         self._rng = rng
-        self.secrets = secrets
+        self.ownership = ownership
+        self.checks = checks
         self._nonces = 0
         self._clusters = {"the WAL": identity.wal_cluster_id, "this broker": identity.named_cluster_id}
         """The expected cluster id by its source; empty if unknown.
@@ -115,11 +129,19 @@ class ControllerLeadership:
 
     def see(self, head: Head) -> None:
         """Record a head that was read. Raises Refused if it belongs to another cluster."""
+        if self._identity.remembered_cluster_id not in ("", head.cluster_id):
+            raise self._wrong_directory(f"cluster {head.cluster_id}")
         for what, expected in self._clusters.items():
             if expected and expected != head.cluster_id:
                 raise Refused(f"the bucket prefix belongs to cluster {head.cluster_id}, {what} to cluster {expected}")
         self._clusters["this broker"] = head.cluster_id
         self.head = head
+
+    def _wrong_directory(self, content: str) -> Refused:
+        return Refused(
+            f"the data directory belongs to cluster {self._identity.remembered_cluster_id}, but the bucket prefix "
+            f"holds {content}: check s3.data.buckets. For another cluster, use a new automq.data.dir"
+        )
 
     def leave(self, found: ConfirmedHead) -> None:
         """Record that leadership was lost to `found`. Only `take` regains it."""
@@ -177,7 +199,7 @@ class ControllerLeadership:
             nonce=self.new_nonce(),
             renew_s=self._config.renew_interval_s,
             is_released=False,
-            secret_verifiers=await self.secrets.verifiers_after(base),
+            secret_verifiers=await self.ownership.verifiers_after(base),
         )
 
     def missed(self, head: Head, missing: NotFound | MetadataLost) -> None:
@@ -234,6 +256,8 @@ class ControllerLeadership:
         if not self._identity.is_candidate:
             raise Refused("the bucket prefix holds no cluster: wrong bucket or prefix?")
         await self._check_prefix_is_empty()
+        if self.checks is not None:
+            await self.checks.before_create()
         head = Head(
             cluster_id=new_cluster_id(self._rng.randbytes(16)),
             epoch=0,
@@ -244,7 +268,7 @@ class ControllerLeadership:
             is_released=True,
             inline=encode_batch(1, [features.of_new_cluster(), takeovers.of_new_cluster(), trash.of_new_cluster()]),
         )
-        head = replace(head, secret_verifiers=await self.secrets.verifiers_after(head))
+        head = replace(head, secret_verifiers=await self.ownership.verifiers_after(head))
         try:
             await self._bucket.swap_head(head, None)
         except HeadConflict as other:
@@ -266,6 +290,8 @@ class ControllerLeadership:
                 f"automq.cluster.id is {self._identity.named_cluster_id}, but the bucket prefix holds no cluster: "
                 "wrong bucket or prefix, or a directory that is not mounted?"
             )
+        if self._identity.remembered_cluster_id:
+            raise self._wrong_directory("no cluster")
         if await self._bucket.list(RESTORE_KEY):
             raise Refused(UNFINISHED_RESTORE)
         for prefix in (DELTA_PREFIX, SNAPSHOT_PREFIX, DATA_PREFIX, WAL_PREFIX, PRODUCERS_PREFIX):

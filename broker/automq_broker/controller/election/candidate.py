@@ -85,6 +85,7 @@ class Candidate:
         """Whether the whole state is being read from the bucket."""
         self._is_linked = False
         self._was_linked = False
+        self._has_led = False
         self._sign_of_life = (-1, -1)
         self._alive_at = 0.0
         self._answered_at = 0.0
@@ -107,19 +108,18 @@ class Candidate:
     async def join(self) -> bool:
         """Load the metadata at startup; return True if this process became the controller, and False if it follows.
 
-        Creates the cluster in an empty prefix. Raises Refused for another cluster's prefix, a running cluster with
-        another secret or a newer format, and MetadataLost if neither the bucket nor a live controller has the
-        metadata.
+        Creates the cluster in an empty prefix. Raises Refused for another cluster's prefix, a cluster that this process
+        does not belong to, an outdated head or a newer format, and MetadataLost if neither the bucket nor a live
+        controller has the metadata.
         """
-        backoff, secrets = self._bucket.backoff(), self._leadership.secrets
+        backoff = self._bucket.backoff()
         while True:
             found = await self._bucket.read_head()
             if found is None:
                 await self._leadership.create()
                 continue
             self._leadership.see(found.head)
-            if await secrets.silence_needed_s(found.head):
-                await secrets.wait_until_admitted(self._bucket, found.head, is_candidate=self._identity.is_candidate)
+            if not await self._leadership.ownership.admits(self._bucket, found.head, self._identity):
                 continue
             self._link.learn(found.head.epoch, found.head.controller.endpoint)
             may_stand = self._leadership.may_stand(found.head, 0.0)
@@ -265,7 +265,7 @@ class Candidate:
     async def _stands(self, head: Head, unchanged_s: float) -> bool:
         """Whether to try for leadership now."""
         has_authenticated = head.epoch == self._sign_of_life[0]
-        if not has_authenticated and unchanged_s < await self._leadership.secrets.silence_needed_s(head):
+        if not has_authenticated and unchanged_s < await self._leadership.ownership.silence_needed_s(head):
             return False
         defers = head.is_released and self._identity.is_candidate and not self.is_leaving
         if defers and unchanged_s < await self.priority.wait_s(head):
@@ -302,6 +302,8 @@ class Candidate:
                 await self._wake.wait()
 
     async def _take(self, found: ConfirmedHead) -> bool:
+        if self._leadership.checks is not None and not (self._was_linked or self._has_led):
+            await self._leadership.checks.before_first_term(self._bucket, found, self._image.state)
         self._proof_tries = max(0, self._proof_tries - 1)
         commits, size_bytes = self._image.recent.since(found.head.snapshot_seq)
         if self._image.recent.floor_seq > found.head.snapshot_seq:
@@ -312,7 +314,7 @@ class Candidate:
         self.ousted = found.head.controller.node_id if self._was_silent(found.head) else None
         self._link.learn(found.head.epoch + 1, self._identity.endpoint)
         self._image.advance(found.head.seq + 1)
-        self._is_linked, self._proof_tries = False, 0
+        self._is_linked, self._proof_tries, self._has_led = False, 0, True
         return True
 
     def _was_silent(self, head: Head) -> bool:

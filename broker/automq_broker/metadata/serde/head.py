@@ -81,7 +81,7 @@ class Head:
     """Earlier releases drop this field."""
     inline: bytes = b""
     secret_verifiers: tuple[str, ...] = ()
-    """Identifies the controller's inter-broker secrets without revealing them. Releases up to 0.3.0 drop this field."""
+    """Identifies the cluster's owner (`controller.ownership`). Releases up to 0.3.0 drop this field."""
 
     @property
     def expiry_s(self) -> float:

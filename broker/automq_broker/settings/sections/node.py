@@ -24,7 +24,7 @@ class NodeSettings(Group):
         None,
         meaning=(
             "Id of the cluster that the bucket must hold. The broker refuses to start if the bucket is empty or "
-            "holds another cluster."
+            "holds another cluster. With it, a broker with another secret takes over a stopped cluster."
         ),
         why="If unset, a broker with a new WAL joins the cluster in the bucket, or creates one in an empty bucket.",
     )

@@ -4,6 +4,7 @@ import asyncio
 import re
 from dataclasses import dataclass, replace
 
+from automq_broker.contract.data_directory import IDENTITY_FILE
 from automq_broker.contract.private_files import make_private_directory
 
 from automq_operator.broker_api import BrokerApi
@@ -149,6 +150,8 @@ class Fleet:
         if process is not None and process.is_alive():
             return
         folder = self._layout.broker(node_id)
+        if not cluster_id:  # `known_clusters` allows a new cluster in this bucket, which the broker would refuse
+            (folder / IDENTITY_FILE).unlink(missing_ok=True)
         command = [
             *AUTOMQ,
             "serve",

@@ -1,13 +1,14 @@
 """Records which cluster id `automq up` has seen in each bucket, across runs.
 
 SAFETY: a broker without a WAL on disk cannot tell a missing bucket from a new one, and would create a new cluster
-there.
+there. The id also lets brokers take over their stopped cluster with a new inter-broker secret.
 """
 
 import asyncio
 import os
 from contextlib import suppress
 
+from automq_broker.contract.data_directory import cluster_id_in
 from pydantic import TypeAdapter, ValidationError
 
 from automq_operator.platforms.local.layout import Layout, write_whole
@@ -34,12 +35,18 @@ class KnownClusters:
             return self._seen
         if self._layout.setting_of(node_id, "automq.cluster.id"):
             return ""
-        return self._written.get(self._bucket_of(node_id)) or self._of_the_logs(node_id)
+        bucket = self._bucket_of(node_id)
+        return self._written.get(bucket) or self._of_the_logs(node_id) or self._in_own_bucket(bucket)
 
     def elsewhere(self) -> list[str]:
         """Return the buckets of earlier runs, unless this run's bucket is one of them or may be a moved or copied one."""
         bucket = self._bucket_of(1)
         return [] if bucket in self._written or os.path.isdir(bucket) else list(self._written)
+
+    def _in_own_bucket(self, bucket: str) -> str:
+        """Return the id of a cluster whose bucket is in this data directory, as after `automq serve`."""
+        own = self._layout.data / "bucket"
+        return cluster_id_in(own) if os.path.abspath(bucket) == str(own) else ""
 
     def _of_the_logs(self, node_id: int) -> str:
         """Return the id of the cluster that owns the WAL files in this directory, if that is certain.

@@ -380,6 +380,7 @@ def rule(**what):
         (rule(Transitions=[{"Days": 30, "StorageClass": "INTELLIGENT_TIERING"}]), []),
         (rule(Expiration={"Days": 30}, Status="Disabled"), []),
         (rule(Expiration={"Days": 30}, Filter={"Prefix": "logs/"}), []),
+        (rule(Expiration={"Days": 1}, Filter={"Prefix": "kafka/relay/"}), []),
         (rule(Expiration={"Days": 30}, Filter={"And": {"Prefix": "", "Tags": [{"Key": "a", "Value": "b"}]}}), []),
         (rule(Expiration={"ExpiredObjectDeleteMarker": True}), []),
     ],

@@ -4,11 +4,11 @@ import asyncio
 from contextlib import suppress
 
 import pytest
-from automq_broker.adapters.bucket.selftest import check_bucket
+from automq_broker.adapters.bucket.selftest import check_bucket, check_for_new_cluster
 from automq_broker.assembly import bucket as assembly
 from automq_broker.kernel.errors import Refused
 from automq_broker.ports import BucketDenied, BucketUnavailable, PreconditionFailed
-from fakes.storage.flawed_buckets import EndsListingsEarly, OneWritePerSecond, SwapsMissingKeys
+from fakes.storage.flawed_buckets import ChecksThenWrites, EndsListingsEarly, OneWritePerSecond, SwapsMissingKeys
 from fakes.storage.memory_bucket import Faults, MemoryBucket
 from fakes.virtual_time import run_virtual
 
@@ -205,3 +205,21 @@ def test_a_check_outlasts_a_second_of_throttling() -> None:
         assert bucket.store.keys() == []
 
     run_virtual(scenario())
+
+
+@pytest.mark.parametrize(
+    ("kind", "words"), [(EndsListingsEarly, "skips or reorders"), (ChecksThenWrites, "not atomic")]
+)
+def test_new_cluster_refuses_a_store_that_an_existing_one_tolerates(kind, words):
+    bucket = kind()
+    run_virtual(check_bucket(bucket, "n1"))
+    with pytest.raises(Refused, match=f"a new cluster could lose records.*{words}"):
+        run_virtual(check_for_new_cluster(bucket, "n1"))
+    assert bucket.store.keys() == []
+
+
+@pytest.mark.parametrize(("kind", "limit_s"), [(MemoryBucket, 1), (SwapsMissingKeys, 1), (OneWritePerSecond, 6)])
+def test_check_of_a_new_cluster_accepts_a_safe_store_quickly(kind, limit_s):
+    bucket = kind()
+    run_virtual(asyncio.wait_for(check_for_new_cluster(bucket, "n1"), limit_s))
+    assert bucket.store.keys() == []

@@ -30,7 +30,7 @@ from automq_broker.adapters.bucket.composition import check_limits
 from automq_broker.adapters.bucket.part_stream import Parts
 from automq_broker.adapters.bucket.s3.clients import CONTENT_TYPE, S3Clients, make_clients
 from automq_broker.adapters.bucket.s3.errors import MalformedAuthorization, RegionRedirect, UnnamedNotFound, translated
-from automq_broker.adapters.bucket.s3.lifecycle import read_warnings
+from automq_broker.adapters.bucket.s3.lifecycle import read_harmful_rules, read_warnings
 from automq_broker.adapters.bucket.s3.location import S3Location
 from automq_broker.adapters.bucket.s3.multipart import MultipartTarget, split_parts, upload_multipart
 from automq_broker.adapters.bucket.s3.old_versions import OldVersions, is_minio_version
@@ -133,6 +133,12 @@ class S3Bucket(ThreadedBucket):
         # COST: a failed start cancels the caller. Each such start would leave a test object that nothing deletes.
         self._detection = asyncio.create_task(self._detect_features(key))
         return await asyncio.shield(self._detection)
+
+    async def harmful_rules(self) -> Sequence[str]:
+        """See probes.HasLifecycle."""
+        return await self._controllers.read(
+            partial(read_harmful_rules, self._control, self.location.bucket, self._prefix)
+        )
 
     async def compose(self, key: str, parts: Sequence[Part]) -> None:
         """See Bucket.compose. If cancelled, it waits for the parts in flight and aborts the upload."""

@@ -5,7 +5,15 @@ from typing import TYPE_CHECKING, Any
 
 from botocore.exceptions import BotoCoreError, ClientError
 
-from automq_broker.objects.keys import HEAD_KEY
+from automq_broker.objects.keys import (
+    DATA_PREFIX,
+    DELTA_PREFIX,
+    HEAD_KEY,
+    POINTS_PREFIX,
+    PRODUCERS_PREFIX,
+    SNAPSHOT_PREFIX,
+    WAL_PREFIX,
+)
 
 if TYPE_CHECKING:
     from mypy_boto3_s3 import S3Client
@@ -14,6 +22,17 @@ MANUAL = "docs/operate/backup-and-restore.md#keep-versions-of-objects"
 _NO_RULES = "NoSuchLifecycleConfiguration"
 _ARCHIVES = frozenset({"GLACIER", "DEEP_ARCHIVE"})
 """Storage classes whose objects must be restored before they can be read."""
+_LIVE = (HEAD_KEY, DELTA_PREFIX, SNAPSHOT_PREFIX, DATA_PREFIX, WAL_PREFIX, PRODUCERS_PREFIX, POINTS_PREFIX)
+"""The beginnings of the keys that a cluster needs. Rules for other keys may be another program's, or the relay's."""
+
+
+def read_harmful_rules(control: "S3Client", bucket: str, prefix: str) -> list[str]:
+    """Describe each rule that removes live objects under `prefix`; none if the store does not reveal its rules."""
+    try:
+        rules = control.get_bucket_lifecycle_configuration(Bucket=bucket).get("Rules", ())
+    except (ClientError, BotoCoreError):
+        return []
+    return warnings_of(rules, prefix, is_versioned=False)
 
 
 def read_warnings(control: "S3Client", bucket: str, prefix: str, *, is_minio: bool) -> list[str]:
@@ -38,7 +57,7 @@ def warnings_of(
     found = []
     for rule in effective:
         name, rule_prefix = rule.get("ID", "without a name"), _prefix_of(rule)
-        if not (rule_prefix.startswith(prefix) or prefix.startswith(rule_prefix)):
+        if not any(rule_prefix.startswith(prefix + each) or (prefix + each).startswith(rule_prefix) for each in _LIVE):
             continue
         if {"Days", "Date"} & set(rule.get("Expiration", {})):
             found.append(f"the bucket's lifecycle rule {name} expires objects that are in use: records will be lost")

@@ -1,15 +1,16 @@
-"""Tests that a process with another inter-broker secret leaves a running cluster alone, and can start a stopped one."""
+"""Tests that only a process which belongs to a cluster can use it, whether the cluster is running or stopped."""
 
 import asyncio
 import json
 from dataclasses import replace
 from random import Random
+from uuid import UUID
 
 import pytest
 from automq_broker.adapters.credentials.secret_files import SecretFiles
 from automq_broker.bucket_client.client import METADATA, ObjectStore
 from automq_broker.cluster import authentication
-from automq_broker.controller.secret_check import SecretCheck, no_secret
+from automq_broker.controller.ownership import OwnershipCheck, Proofs
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.serde import head as heads
 from automq_broker.objects.keys import HEAD_KEY, wal_claim_key, wal_segment_key
@@ -17,23 +18,27 @@ from fakes.coordinators.group_broker import story
 from fakes.metadata.cluster_world import ClusterWorld
 from fakes.storage.memory_bucket import MemoryBucket, MemoryStore
 
+NAMED = {"names_cluster": True}
+REGISTERED = {"disk_uuid": UUID(int=0xD000)}
+"""The volume with which broker 0 registers."""
 
-def check(secrets, wal_store=None):
+
+def check(secrets, wal_store=None, **proofs):
     """The check of a process that has this list of secrets, which a test may change. An empty list means standalone."""
 
     async def verifiers(cluster_id):
         return tuple(f"{each} of {cluster_id}" for each in secrets)
 
-    return SecretCheck(verifiers if secrets else no_secret, wal_store)
+    return OwnershipCheck(Proofs(verifiers=verifiers if secrets else None, **proofs), wal_store)
 
 
 async def production(world, count=2, secrets=("production",)):
-    return [await world.joined(node_id, secrets=check(secrets)) for node_id in range(count)]
+    return [await world.joined(node_id, ownership=check(secrets)) for node_id in range(count)]
 
 
-def twin(world, secrets, wal_store=None, **changes):
+def twin(world, secrets, wal_store=None, proofs=NAMED, **changes):
     """A process that reaches no broker, with the node id and the WAL of broker 0, as both can be read from the bucket."""
-    member = world.member(0, wal=world.heads()[-1].cluster_id, secrets=check(secrets, wal_store), **changes)
+    member = world.member(0, wal=world.heads()[-1].cluster_id, ownership=check(secrets, wal_store, **proofs), **changes)
     world.network.isolate(member.endpoint, [each.endpoint for each in world.members])
     return member
 
@@ -58,11 +63,12 @@ async def seconds_of(work):
     ],
     ids=["broker", "adopter", "standalone broker", "beside a standalone broker"],
 )
+@pytest.mark.parametrize("proofs", [{}, NAMED], ids=["no proof", "its id"])
 @story
-async def test_another_secret_is_refused_by_a_running_cluster(theirs, ours, is_candidate, reason):
+async def test_another_secret_is_refused_by_a_running_cluster(theirs, ours, is_candidate, reason, proofs):
     world = ClusterWorld()
     (first,) = await production(world, 1, theirs)
-    stranger = twin(world, ours, is_candidate=is_candidate)
+    stranger = twin(world, ours, proofs=proofs, is_candidate=is_candidate)
     with pytest.raises(Refused, match=f"belongs to the running cluster .*node 0 at {first.endpoint}.*{reason}"):
         await stranger.node.start()
     assert (stranger.bucket.puts, world.controllers()) == (0, [first])
@@ -79,7 +85,7 @@ async def test_another_secret_does_not_use_the_gap_between_two_controllers(is_re
     stranger = twin(world, ["staging"])
     starting = asyncio.create_task(stranger.node.start())
     await asyncio.sleep(55)
-    await world.joined(0, wal=world.heads()[-1].cluster_id, secrets=check(["production"]))
+    await world.joined(0, wal=world.heads()[-1].cluster_id, ownership=check(["production"]))
     with pytest.raises(Refused, match="secrets differ"):
         await starting
     assert stranger.bucket.puts == 0
@@ -121,7 +127,7 @@ async def test_a_cluster_whose_wals_are_written_is_running_although_its_head_is_
 
 @pytest.mark.parametrize("is_released", [True, False], ids=["stopped", "crashed"])
 @story
-async def test_a_restored_cluster_starts_with_a_new_secret_after_a_minute(is_released):
+async def test_a_stopped_cluster_whose_id_is_named_starts_with_a_new_secret_after_a_minute(is_released):
     world = ClusterWorld()
     first, second = await production(world)
     world.kill(second)
@@ -132,13 +138,78 @@ async def test_a_restored_cluster_starts_with_a_new_secret_after_a_minute(is_rel
     async def start(node_id, after_s, **changes):
         await asyncio.sleep(after_s)
         world.store.plant("wal/of-another-program", b"%d" % after_s)
-        await world.joined(node_id, secrets=check(["new"]), **changes)
+        await world.joined(node_id, ownership=check(["new"], **NAMED), **changes)
 
-    adopter = world.started(7, secrets=check(["new"]), is_candidate=False)
+    adopter = world.started(7, ownership=check(["new"]), is_candidate=False)
     assert 60 <= await seconds_of(asyncio.gather(start(0, 0), start(1, 30), adopter)) < 75
     await world.settle()
     with pytest.raises(Refused, match="secrets differ"):
         await twin(world, ["production"]).node.start()
+
+
+async def stopped(world, secrets, is_released, **proofs):
+    first = await world.joined(0, ownership=check(secrets, **proofs))
+    if is_released:
+        await first.node.stop()
+    world.kill(first)
+
+
+@pytest.mark.parametrize("is_released", [True, False], ids=["stopped", "crashed"])
+@pytest.mark.parametrize("theirs", [["production"], []], ids=["cluster", "standalone"])
+@pytest.mark.parametrize("ours", [["staging"], []], ids=["another secret", "no secret"])
+@pytest.mark.parametrize(
+    "proofs", [{}, {"directory_id": "staging"}, {"disk_uuid": UUID(int=7)}], ids=["nothing", "directory", "volume"]
+)
+@story
+async def test_a_stopped_cluster_refuses_a_process_without_a_proof_and_says_what_to_set(
+    is_released, theirs, ours, proofs
+):
+    world = ClusterWorld()
+    await stopped(world, theirs, is_released, directory_id="production")
+    await asyncio.sleep(7 * 24 * 3600)
+    stranger = twin(world, ours, proofs=proofs, volume_uuid=proofs.get("disk_uuid", UUID(int=0xD000)))
+    with pytest.raises(Refused, match=f"stopped cluster .* set automq.cluster.id={world.heads()[-1].cluster_id}"):
+        await stranger.node.start()
+    assert stranger.bucket.puts == 0
+
+
+@story
+async def test_a_registered_volume_gives_its_stopped_cluster_a_new_secret():
+    world = ClusterWorld()
+    await stopped(world, ["lost"], True)
+    await world.joined(0, wal=world.heads()[-1].cluster_id, ownership=check(["new"], **REGISTERED))
+    assert await seconds_of(world.joined(1, ownership=check(["new"]))) < 1
+
+
+@story
+async def test_a_broker_with_its_volume_but_a_wrong_secret_does_not_displace_the_running_ones():
+    world = ClusterWorld()
+    first, second = await production(world)
+    world.kill(first)
+    with pytest.raises(Refused, match="running cluster"):
+        await twin(world, ["wrong"], proofs=REGISTERED).node.start()
+    assert world.controllers() == [second]
+
+
+@pytest.mark.parametrize("is_released", [True, False], ids=["stopped", "crashed"])
+@pytest.mark.parametrize(
+    ("written_with", "proofs", "limit_s"),
+    [
+        ({"directory_id": "own"}, {"directory_id": "own"}, 1),
+        ({}, REGISTERED | {"directory_id": "new"}, 1),
+        ({}, {"holds_bucket": True, "directory_id": "new"}, 10),
+    ],
+    ids=["its directory", "its volume after an upgrade", "its own bucket after an upgrade"],
+)
+@story
+async def test_a_standalone_broker_restarts_without_a_setting(is_released, written_with, proofs, limit_s):
+    world = ClusterWorld()
+    await stopped(world, [], is_released, **written_with)
+    again = twin(world, [], proofs=proofs)
+    assert await seconds_of(again.node.start()) < limit_s
+    assert again.node.is_active_controller
+    # The release before this one starts at once only if it finds "none".
+    assert world.heads()[-1].secret_verifiers == ("none", proofs["directory_id"])
 
 
 @story
@@ -160,7 +231,7 @@ async def test_a_restart_at_any_step_of_a_rotation_does_not_wait(controllers, re
     secrets[:] = controllers
     await asyncio.sleep(4)
     world.kill(first)
-    again = twin(world, restarted)
+    again = twin(world, restarted, proofs={})
     assert await seconds_of(again.node.start()) < 1
     assert again.node.is_active_controller
 
@@ -168,7 +239,7 @@ async def test_a_restart_at_any_step_of_a_rotation_does_not_wait(controllers, re
 @story
 async def test_a_follower_succeeds_its_controller_although_their_secret_files_differ_by_now():
     world, secrets = ClusterWorld(), ["old"]
-    first, second = await world.joined(0, secrets=check(secrets)), await world.joined(1, secrets=check(["old"]))
+    first, second = await world.joined(0, ownership=check(secrets)), await world.joined(1, ownership=check(["old"]))
     secrets[:] = ["replaced without a rotation"]
     await asyncio.sleep(4)
     world.kill(first)
@@ -181,8 +252,8 @@ async def test_heads_of_an_earlier_release_admit_every_secret_until_a_later_cont
     world = ClusterWorld()
     earlier = await world.joined(0)
     assert world.heads()[-1].secret_verifiers == ()
-    upgraded = await world.joined(1, secrets=check(["production"]))
-    stranger = world.member(2, secrets=check(["staging"]))
+    upgraded = await world.joined(1, ownership=check(["production"]))
+    stranger = world.member(2, ownership=check(["staging"]))
     world.network.isolate(stranger.endpoint, [earlier.endpoint, upgraded.endpoint])
     await stranger.node.start()
     stranger.bucket.faults.outage = True
@@ -190,7 +261,7 @@ async def test_heads_of_an_earlier_release_admit_every_secret_until_a_later_cont
     await asyncio.sleep(15)
     await upgraded.node.stop()
     stranger.bucket.faults.outage = False
-    await asyncio.sleep(50)
+    await asyncio.sleep(600)
     assert (has_led(world, upgraded), has_led(world, stranger)) == (True, False)
 
 
