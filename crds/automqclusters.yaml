@@ -75,8 +75,6 @@ spec:
             - message: wal.s3 and relay.s3 need storage.s3; with another store, WALs and relays use the data bucket
               rule: has(self.storage.s3) || !(has(self.wal.s3) || (has(self.secondPool) && has(self.secondPool.wal.s3)) ||
                 (has(self.relay) && has(self.relay.s3)))
-            - message: deletionPolicy Delete applies to volumes, and wal.type S3 has none
-              rule: self.wal.type != 'S3' || has(self.secondPool) || self.deletionPolicy == 'Retain'
             - message: 'a listener has tls: true, but security.tls names no certificate'
               rule: '!self.listeners.exists(l, l.tls) || (has(self.security) && has(self.security.tls))'
             - message: a listener has authentication OAuth, but security.oauth names no issuer
@@ -2857,7 +2855,7 @@ spec:
                 - Delete
                 description: What happens to the WAL volumes and to a generated CA when the resource is deleted. Retain keeps
                   them. Delete removes the CA and the volumes whose records are all known to be in the bucket. The bucket
-                  is never deleted.
+                  and the internal Secret always stay.
                 default: Retain
               paused:
                 type: boolean
@@ -3376,8 +3374,6 @@ spec:
             - message: wal.s3 and relay.s3 need storage.s3; with another store, WALs and relays use the data bucket
               rule: has(self.storage.s3) || !(has(self.wal.s3) || (has(self.secondPool) && has(self.secondPool.wal.s3)) ||
                 (has(self.relay) && has(self.relay.s3)))
-            - message: deletionPolicy Delete applies to volumes, and wal.type S3 has none
-              rule: self.wal.type != 'S3' || has(self.secondPool) || self.deletionPolicy == 'Retain'
             - message: 'a listener has tls: true, but security.tls names no certificate'
               rule: '!self.listeners.exists(l, l.tls) || (has(self.security) && has(self.security.tls))'
             - message: a listener has authentication OAuth, but security.oauth names no issuer
@@ -6166,7 +6162,7 @@ spec:
                 - Delete
                 description: What happens to the WAL volumes and to a generated CA when the resource is deleted. Retain keeps
                   them. Delete removes the CA and the volumes whose records are all known to be in the bucket. The bucket
-                  is never deleted.
+                  and the internal Secret always stay.
                 default: Retain
               paused:
                 type: boolean

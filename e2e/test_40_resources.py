@@ -14,6 +14,7 @@ from e2e.conftest import Figure, Orders, merged
 from e2e.support import budgets
 from e2e.support.brokers import condition, has_ready, scale, status
 from e2e.support.load import LoadOn
+from e2e.support.log_in_bucket import LOG_IN_BUCKET
 
 pytestmark = pytest.mark.usefixtures("operator")
 
@@ -199,15 +200,18 @@ def test_deleted_cluster_stops_gracefully_and_its_volumes_follow_the_policy(
     assert bool(kubectl.list("events", "--field-selector=reason=VolumeKept")) == bool(left)
 
 
+@pytest.mark.parametrize("wal", [{}, LOG_IN_BUCKET], ids=["volumes", "S3"])
+@pytest.mark.parametrize("policy", ["Retain", "Delete"])
 @pytest.mark.usefixtures("machines")
 def test_recreated_resource_finds_its_data_and_its_clients_continue(
-    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
+    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure, policy: str, wal: dict[str, Any]
 ) -> None:
-    clients = load(orders(deletionPolicy="Retain"))
+    spec = wal | {"deletionPolicy": policy}
+    clients = load(orders(**spec))
     cluster = status(kubectl)["clusterId"]
     kubectl.run("delete", "amq", "orders", seconds=budgets.CLUSTER_ENDED)
     began = time.monotonic()
-    orders(deletionPolicy="Retain", ready_s=budgets.RECREATED_READY)
+    orders(**spec, ready_s=budgets.RECREATED_READY)
     assert status(kubectl)["clusterId"] == cluster
     figure("made again -> everything is writable", clients.writable_after(began, seconds=120))
     waiting.until(lambda: has_ready(kubectl, 3), "three brokers are healthy", seconds=budgets.CLUSTER_READY)

@@ -11,6 +11,7 @@ from e2e.aws.detach import ForcedDetach
 from e2e.aws.endpoints import EC2_PORT
 from e2e.aws.instances import Instances, State
 from e2e.aws.shutdown import SlowShutdown
+from e2e.aws.wsgi import with_atomic_puts
 from e2e.cluster import node
 from e2e.cluster.layout import ALL_NODES, CONTROL_PLANE_IP
 from e2e.csi.disks import Disks
@@ -24,7 +25,9 @@ def main() -> None:
     logging.getLogger("werkzeug").setLevel(logging.WARNING)  # it would log every poll of the instances
     disks = Disks(DISKS)
     ec2 = ForcedDetach(SlowShutdown(DomainDispatcherApplication(create_backend_app), disks.delays), disks)
-    Thread(target=make_server(CONTROL_PLANE_IP, EC2_PORT, ec2, threaded=True).serve_forever, daemon=True).start()
+    Thread(
+        target=make_server(CONTROL_PLANE_IP, EC2_PORT, with_atomic_puts(ec2), threaded=True).serve_forever, daemon=True
+    ).start()
     instances = Instances()
     while True:
         time.sleep(LOOK_EVERY_SECONDS)

@@ -61,7 +61,7 @@ CLUSTER_READY: Final = _seconds(60)
 """Operator and AutoMQCluster applied -> condition Ready, images present, three new volumes included."""
 
 RECREATED_READY: Final = 60 + CLUSTER_READY
-"""The same on the bucket of a deleted AutoMQCluster. The inter-broker secret is new, so the brokers first wait a minute."""
+"""The same on a bucket that holds a cluster already, whose WALs may have to be recovered first."""
 
 TAKEN_OVER: Final = _seconds(90) + CLOUD_MOVE
 """Out-of-service taint -> the dead broker's WAL is uploaded. Pod garbage collection runs every 20 s."""

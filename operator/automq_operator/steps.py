@@ -259,6 +259,8 @@ class SetConfigs:
 
     upserts: tuple[tuple[str, str], ...]
     deletes: tuple[str, ...]
+    managed: tuple[str, ...] | None = None
+    """The names to record as the operator's, or None to leave the record as it is."""
     reason: str
 
 

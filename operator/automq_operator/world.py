@@ -478,6 +478,9 @@ class World:
     """The feature levels that the brokers support and that the operator should raise."""
     configs: tuple[tuple[str, str], ...] | None = None
     """The dynamic configs in force for all brokers; None if the brokers do not report them."""
+    configs_managed: tuple[str, ...] | None = None
+    """The names of the operator's configs as the cluster's metadata has them, also those of an earlier resource; None if
+    the brokers do not report them."""
     configs_wanted: tuple[tuple[str, str], ...] = ()
     """The desired dynamic configs. Configs that another client set are left alone."""
     config_problem: str = ""

@@ -134,7 +134,6 @@ WRONG = [
     ({"storage": {"gcs": {"bucket": "orders", "endpoint": "http://gcs"}}}, "'http://gcs' does not match"),
     ({"storage": {"gcs": {"bucket": "orders"}}, "wal": {"type": "S3", "s3": {"bucket": "logs"}}}, "need storage.s3"),
     ({"wal": {"s3": {"bucket": "logs"}}}, "wal.s3 needs wal.type S3"),
-    ({"wal": {"type": "S3"}, "deletionPolicy": "Delete"}, "S3 has none"),
     ({"brokers": {"config": {"node.id": "1"}}}, "a setting that the operator manages"),
     ({"brokers": {"config": {"admin.listener.security.protocol": "SSL"}}}, "use plain HTTP"),
     ({"brokers": {"resources": {"limits": {"memory": "1GB"}}}}, "'1GB' does not match"),

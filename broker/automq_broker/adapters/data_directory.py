@@ -11,6 +11,7 @@ from pathlib import Path
 from automq_broker.adapters.bucket.uri import DirectoryLocation, parse_bucket_uri
 from automq_broker.adapters.filesystem.files import sync_directory, sync_file
 from automq_broker.contract.data_directory import IDENTITY_FILE
+from automq_broker.contract.private_files import make_private_directory
 
 log = logging.getLogger("automq.broker")
 
@@ -49,7 +50,7 @@ class DataDirectory:
     def _store(self, directory_id: str, cluster_id: str) -> None:
         temporary = self._path.with_name(f"{IDENTITY_FILE}.{secrets.token_hex(4)}")
         try:
-            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            make_private_directory(self._path.parent)
             with temporary.open("w") as file:
                 file.write(f"directory.id={directory_id}\ncluster.id={cluster_id}\n")
                 file.flush()

@@ -41,6 +41,7 @@ from automq_broker.metadata.commands import (
     TakeOverNode,
 )
 from automq_broker.metadata.control import topics
+from automq_broker.metadata.keyspaces import MANAGED_CONFIGS
 from automq_broker.metadata.queries.drain_targets import plan_drain
 from automq_broker.metadata.rows import CORDON_CONFIG, NodeRow, ResourceType
 from automq_broker.metadata.state import State
@@ -254,6 +255,9 @@ class ClusterActions:
                 f"{name} unset" for name in deletes
             ]
             self._decisions.note("configs", "all brokers", ", ".join(reported), "asked for by an operator")
+        if request.managed is not None:
+            dropped = sorted(MANAGED_CONFIGS.read(self._metadata.state).keys() - set(request.managed))
+            await self._metadata.submit(MANAGED_CONFIGS.command(dict.fromkeys(request.managed), dropped))
         return admin.Configs(configs=self._dynamic())
 
     async def raise_features(self, request: admin.FeaturesRequest) -> admin.Features:

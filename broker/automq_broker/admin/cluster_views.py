@@ -22,6 +22,7 @@ from automq_broker.metadata import features, restored
 from automq_broker.metadata.control.topics import cordoned_by, is_cordoned
 from automq_broker.metadata.durability import wal_of
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
+from automq_broker.metadata.keyspaces import MANAGED_CONFIGS
 from automq_broker.metadata.queries import durability_status
 from automq_broker.metadata.rows import NO_NODE, NodeRow, NodeStatus, ResourceType
 from automq_broker.metadata.state import State
@@ -80,6 +81,7 @@ def cluster(state: State, answered_by: int, controller: admin.Controller) -> adm
         recoveries=statuses.count(NodeStatus.RESCUING),
         features_available=features.available(state),
         configs=dict(state.configs(ResourceType.BROKER, "")),
+        managed_configs=tuple(sorted(MANAGED_CONFIGS.read(state))),
         capabilities=(
             admin.RELAY,
             admin.ZONE_MAP,

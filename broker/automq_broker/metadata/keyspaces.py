@@ -176,6 +176,9 @@ STATIC_TOPIC_DEFAULTS: Final = _declare("static-topic-defaults", key=TEXT, value
 """The brokers' static defaults of the topic configs that policies limit. In a cluster with policies, a starting broker
 stores its own."""
 
+MANAGED_CONFIGS: Final = _declare("managed-configs", key=TEXT, value=NOTHING)
+"""The names of the cluster-wide dynamic configs that the operator has set. They outlive its custom resource."""
+
 ERASED_UNTIL: Final = _declare("erased-until", key=INTEGER, value=INTEGER)
 """By node id, a time in ms: the live objects that the broker wrote hold no record that was deleted earlier."""
 

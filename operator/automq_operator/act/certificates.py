@@ -15,6 +15,7 @@ from automq_operator.act.signing import KeyPair, make_authority, sign
 from automq_operator.kube import ForbiddenError, InvalidError, NotFoundError, Object
 from automq_operator.loop import StepFailedError
 from automq_operator.manifests.certificates import subject
+from automq_operator.observe.api.internal_secret import is_owned_by
 from automq_operator.observe.secrets.certificates import (
     FORMER,
     KEY,
@@ -60,14 +61,41 @@ async def renew_authority(context: StepContext) -> None:
         done = wanted if step is requested(authority, wanted) else authority.rotation
         await write_secret(secret, made | ({names.ROTATION_KEY: done.encode()} if done else {}), context)
     elif must_be_released(secret, context.cluster):
-        try:
-            await _release(secret, context)
-        except ForbiddenError as error:
-            raise StepFailedError(
-                f"remove the ownerReferences of Secret {name}, or it goes with the resource: {error}"
-            ) from error
+        await keep_secret(secret, context)
     elif names.may_be_pruned(secret):
         await _patch(secret, {"/metadata/annotations": names.unpruned_annotations(secret)}, context)
+
+
+async def keep_secret(secret: Object, context: StepContext) -> None:
+    """Make a Secret outlive the resource. Raises StepFailedError if an admission policy forbids that."""
+    try:
+        await _release(secret, context)
+    except ForbiddenError as error:
+        raise StepFailedError(
+            f"remove the ownerReferences of Secret {secret['metadata']['name']}, or it goes with the resource: {error}"
+        ) from error
+
+
+async def leave_internal_secret(context: StepContext) -> None:
+    """Keep the internal Secret of a deleted cluster for its successor, without the logins of links.
+
+    SAFETY: the successor would delete every link that has a login there and no resource yet.
+    """
+    cluster = context.cluster
+    name = names.internal_secret(cluster.name)
+    try:
+        secret = await context.api.get(kube.SECRET, cluster.namespace, name)
+        if is_owned_by(secret, context.snapshot.resource):
+            await _release(secret, context)
+            secret = await context.api.get(kube.SECRET, cluster.namespace, name)
+        data = secret.get("data") or {}
+        if (kept := {key: each for key, each in data.items() if not key.startswith(names.LOGIN_PREFIX)}) != data:
+            await _patch(secret, {"/data": kept}, context)
+    except NotFoundError:
+        return
+    except (ForbiddenError, InvalidError) as error:
+        # A refusal is permanent, and would block the resource's deletion forever.
+        log.warning("%s/%s: cannot keep the internal Secret: %s", cluster.namespace, cluster.name, error)
 
 
 async def apply_ca_deletion_policy(context: StepContext) -> None:

@@ -21,7 +21,7 @@ from automq_operator.observe.desired_state import bases_of
 from automq_operator.observe.drift import is_unprotected, unseen_claims
 from automq_operator.observe.listeners.retained_ports import is_former
 from automq_operator.observe.secrets.certificates import value
-from automq_operator.observe.secrets.rotation import has_previous, requests
+from automq_operator.observe.secrets.rotation import has_previous, requests, why_due
 from automq_operator.observe.volumes.pod_volumes import volume_id_of, wal_claim
 from automq_operator.steps import ApplyObject, DeleteObject, DeleteVolume, LetGo
 
@@ -228,8 +228,10 @@ async def _secret(name: str, context: StepContext) -> None:
         await _make_secret(context)
     elif unusable_keys(context.snapshot.secret):
         await _repair_secret(context.snapshot.secret, context)
-    else:
+    elif why_due(context.snapshot):
         await _rotate_secret(context.snapshot.secret, context)
+    else:
+        await certificates.keep_secret(context.snapshot.secret, context)
 
 
 async def _repair_secret(secret: Object, context: StepContext) -> None:
@@ -358,6 +360,7 @@ async def remove_finalizers(context: StepContext) -> None:
     if names.FINALIZER in context.snapshot.resource["metadata"].get("finalizers", []):
         await pods.untaint_all(context)
         await certificates.apply_ca_deletion_policy(context)
+        await certificates.leave_internal_secret(context)
     await free_pods(context.api, context.cluster.namespace, context.snapshot.left)
     resource = await context.api.get(kube.CLUSTER, context.cluster.namespace, context.cluster.name)
     metadata = resource["metadata"]

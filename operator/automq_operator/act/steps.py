@@ -114,6 +114,8 @@ async def _call_admin_api(
             await context.brokers.change(context.answering, admin.FORGET, admin.Forgotten, request)
         case SetConfigs():
             configs = admin.ConfigsRequest(set=dict(step.upserts), unset=step.deletes)
+            if step.managed is not None:  # older brokers refuse the field, even if it is null
+                configs = configs.model_copy(update={"managed": step.managed})
             await context.brokers.change(context.answering, admin.CONFIGS, admin.Configs, configs)
         case SetTopicPolicies():
             wanted = tuple(

@@ -55,11 +55,16 @@ def _stateful_sets(cluster: Cluster, known: Mapping[str, RetainedFields]) -> lis
 
 
 def internal_secret(cluster: Cluster, secret: str, token: str) -> Manifest:
-    """Return the Secret with the inter-broker secret and the admin API token."""
+    """Return the Secret with the inter-broker secret and the admin API token.
+
+    It has no owner, because it must last as long as the bucket: it proves that a recreated resource may use that.
+    """
+    metadata = cluster.metadata(names.internal_secret(cluster.name)) | {"annotations": dict(names.NO_PRUNING)}
+    del metadata["ownerReferences"]
     return {
         "apiVersion": "v1",
         "kind": "Secret",
-        "metadata": cluster.metadata(names.internal_secret(cluster.name)),
+        "metadata": metadata,
         "type": "Opaque",
         "stringData": {names.SECRET_KEY: secret, names.TOKEN_KEY: token},
     }

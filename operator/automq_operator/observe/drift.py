@@ -9,7 +9,7 @@ from automq_operator.manifests.drift import difference, outcome
 from automq_operator.manifests.manifests import manifests
 from automq_operator.observe import backup, restore
 from automq_operator.observe.api.events import missing
-from automq_operator.observe.api.internal_secret import unusable_keys
+from automq_operator.observe.api.internal_secret import is_owned_by, unusable_keys
 from automq_operator.observe.api.snapshot import Snapshot
 from automq_operator.observe.deletion import abandoned_pods, held_pods, orphaned_pods, running_sets
 from automq_operator.observe.desired_state import existing_of, is_ending
@@ -123,7 +123,8 @@ def _why_internal_secret(snapshot: Snapshot) -> str:
         return "it is missing"
     if keys := unusable_keys(snapshot.secret):
         return f"brokers cannot use its {' and '.join(keys)}"
-    return rotation.why_due(snapshot)
+    is_owned = is_owned_by(snapshot.secret, snapshot.resource)
+    return rotation.why_due(snapshot) or ("it must be kept when the resource is deleted" if is_owned else "")
 
 
 def _unclaimed(snapshot: Snapshot, cluster: Cluster) -> str:

@@ -90,7 +90,9 @@ def world_of(
     ends, used = is_ending(snapshot.resource), hosts_in_use(snapshot)
     volume_zones = (zone for each in volumes if len(each.zones) > 1 for zone in each.zones)
     second = cluster.pools[-1] if cluster.second else None
-    configs = zone_map_config(snapshot, metadata, memory.configs) | pools.dynamic_configs(cluster, metadata)
+    managed = metadata.cluster.managed_configs if metadata else None
+    configs = zone_map_config(snapshot, metadata, memory.configs + (managed or ()))
+    configs |= pools.dynamic_configs(cluster, metadata)
     unsupported = deletion_configs.unsupported(cluster, metadata)
     in_force = dict(_in_force(metadata) or ())
     configs = {name: value for name, value in configs.items() if name not in unsupported}
@@ -125,6 +127,7 @@ def world_of(
         loads=loads,
         features_due=_features_due(snapshot, metadata, cluster),
         configs=_in_force(metadata),
+        configs_managed=managed,
         configs_wanted=tuple(configs.items()),
         config_problem=unsupported_problem(cluster, metadata)
         or config_problem(snapshot, cluster, metadata)

@@ -157,7 +157,7 @@ class AutoMQClusterSpec(Part):
     """What happens to the WAL volumes and to a generated CA when the resource is deleted.
 
     Retain keeps them. Delete removes the CA and the volumes whose records are all known to be in the bucket. The bucket
-    is never deleted.
+    and the internal Secret always stay.
     """
     paused: bool = False
     """If true, the operator changes nothing but still updates the status."""
@@ -242,10 +242,6 @@ class AutoMQClusterSpec(Part):
             "has(self.storage.s3) || !(has(self.wal.s3) || (has(self.secondPool) && has(self.secondPool.wal.s3)) || "
             "(has(self.relay) && has(self.relay.s3)))",
             "wal.s3 and relay.s3 need storage.s3; with another store, WALs and relays use the data bucket",
-        ),
-        (
-            "self.wal.type != 'S3' || has(self.secondPool) || self.deletionPolicy == 'Retain'",
-            "deletionPolicy Delete applies to volumes, and wal.type S3 has none",
         ),
         (
             "!self.listeners.exists(l, l.tls) || (has(self.security) && has(self.security.tls))",

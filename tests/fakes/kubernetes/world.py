@@ -107,6 +107,7 @@ class KubeWorld:
     brokers: dict[int, Node] = field(default_factory=dict)
     epoch: int = 0
     harmed: list[str] = field(default_factory=list)
+    managed_configs: tuple[str, ...] = ()
     configs: dict[str, str] | None = field(default_factory=dict)
     """Dynamic configs of all brokers, or None for brokers that cannot report them."""
     features_available: dict[str, int] = field(default_factory=dict)
@@ -549,6 +550,7 @@ class Brokers:
             recoveries=0,
             service_account_login=self.world.logins.get(node_id),
             configs=self.world.configs,
+            managed_configs=None if self.world.is_old(self.world.pod(node_id)) else self.world.managed_configs,
             features_available=self.world.features_available,
             restored_from=None if is_elsewhere else self.world.restored_from,
             capabilities=() if self.world.is_old(self.world.pod(node_id)) else _CAPABILITIES,
@@ -691,6 +693,9 @@ class Brokers:
                 raise AssertionError(call.name)
 
     def _configure(self, question: Any) -> dict[str, str]:
+        if question.managed is not None:
+            self.world.managed_configs = question.managed
+            return self.world.configs or {}
         if self.world.refuses in question.set:
             raise RefusedError(f"{self.world.refuses}: not an integer")
         if (default := question.set.get(durability.DEFAULT_CONFIG)) is not None:

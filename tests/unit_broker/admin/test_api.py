@@ -343,6 +343,17 @@ def test_settings_of_all_brokers_change_together_or_not_at_all(caller: Caller, w
     assert "log.retention.ms unset" in caller.get("/v1/decisions")["decisions"][0]["decision"]
 
 
+def test_names_of_the_operators_configs_stay_until_it_replaces_them(caller: Caller) -> None:
+    for change, expected in (
+        ({"managed": ["log.retention.ms", "compression.type"]}, ["compression.type", "log.retention.ms"]),
+        ({"set": {"log.retention.ms": "1000"}}, ["compression.type", "log.retention.ms"]),
+        ({"managed": ["log.retention.ms"]}, ["log.retention.ms"]),
+        ({"managed": []}, []),
+    ):
+        assert caller.post("/v1/configs", change)[0] == 200
+        assert caller.get("/v1/cluster")["managed_configs"] == expected
+
+
 def test_feature_levels_rise_after_the_last_old_broker_and_never_fall(caller: Caller, world: MetaWorld) -> None:
     levels = caller.get("/v1/cluster")["features_available"]
     status, refusal = caller.post("/v1/features", {"levels": levels})

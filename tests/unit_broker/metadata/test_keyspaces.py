@@ -101,6 +101,7 @@ STORED = {
     "schema-registries": (keyspaces.SCHEMA_REGISTRIES, {3: None}, {"3": ""}),
     "other-schema-registries": (keyspaces.OTHER_REGISTRIES, {0: "", 7: "g"}, {"0": "", "7": "g"}),
     "schema-losses": (keyspaces.SCHEMA_LOSSES, {"wal": 2, "data": 5}, {"wal": "2", "data": "5"}),
+    "managed-configs": (keyspaces.MANAGED_CONFIGS, {"log.retention.ms": None}, {"log.retention.ms": ""}),
     "takeovers": (keyspaces.TAKEOVERS, {"by.survivors": True}, {"by.survivors": "true"}),
     "trash": (keyspaces.TRASH_DEFAULTS, {"retention.ms": 86400000}, {"retention.ms": "86400000"}),
     "topic-policies": (

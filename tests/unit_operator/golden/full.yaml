@@ -7,13 +7,9 @@ metadata:
     app.kubernetes.io/name: automq
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
-  ownerReferences:
-  - apiVersion: automq.io/v1alpha1
-    kind: AutoMQCluster
-    name: orders
-    uid: 0c8f6f0e-0000-4000-8000-000000000000
-    controller: true
-    blockOwnerDeletion: true
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
 type: Opaque
 stringData:
   inter-broker.secret: ssssssssssssssssssssssssssssssss

@@ -74,13 +74,11 @@ async def check_for_new_cluster(bucket: Bucket, nonce: str) -> None:
 
     COST: they run together, in about 15 round trips.
     """
-
-    async def require(probe: Probe) -> None:
-        if (problem := await _problem_of(probe, sample, must_finish=True)) is not None:
-            raise Refused(f"a new cluster could lose records in this bucket: {problem}")
-
     async with _sample(bucket, nonce) as sample:
-        await gather_or_cancel([asyncio.create_task(require(probe)) for probe in UNSAFE_PROBES])
+        probes = [asyncio.create_task(_problem_of(probe, sample, must_finish=True)) for probe in UNSAFE_PROBES]
+        await gather_or_cancel(probes)
+    if problems := list(filter(None, (each.result() for each in probes))):
+        raise Refused(f"a new cluster could lose records in this bucket: {problems[0]}")
 
 
 async def examine_bucket(bucket: Bucket, nonce: str) -> list[Result]:

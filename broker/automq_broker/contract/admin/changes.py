@@ -147,6 +147,9 @@ class ConfigsRequest(Question):
     unset: tuple[ConfigName, ...] = Field(
         default=(), max_length=CONFIGS_MAX, description="Configs to remove, so that each broker's own value applies."
     )
+    managed: tuple[ConfigName, ...] | None = Field(
+        default=None, max_length=CONFIGS_MAX, description="Replaces the cluster's managed_configs."
+    )
 
 
 class Configs(Answer):

@@ -125,6 +125,9 @@ class Cluster(Answer):
     configs: dict[str, str] | None = Field(
         default=None, description="Cluster-wide dynamic configs. Null from older brokers."
     )
+    managed_configs: tuple[str, ...] | None = Field(
+        default=None, description="Those that the operator has set. Null from older brokers."
+    )
     capabilities: tuple[str, ...] = Field(
         default=(),
         description=(

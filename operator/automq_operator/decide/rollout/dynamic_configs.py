@@ -23,7 +23,7 @@ def plan_configs(world: World, memory: Memory) -> Plan:
         return Plan(deferrals=(old,) if wanted else (), memory=memory)
     present = dict(world.configs)
     upserts = {name: value for name, value in wanted.items() if present.get(name) != value}
-    deletes = sorted(name for name in memory.configs if name in present and name not in wanted)
+    deletes = sorted({*memory.configs, *(world.configs_managed or ())} & (present.keys() - wanted.keys()))
     memory = replace(memory, configs=tuple(sorted({*wanted, *deletes})))
     kept = {name: present[name] for name in (*upserts, *deletes) if _keeps_records(world, name, present, wanted)}
     waits: tuple[Deferral, ...] = ()
@@ -33,11 +33,22 @@ def plan_configs(world: World, memory: Memory) -> Plan:
         reason = f"so that no record is deleted early, until every broker runs the new revision: {_with_values(kept)}"
         waits = (Deferral(subject=_SUBJECT, gate=Gate.OLD_FORM, reason=reason),)
     if not upserts and not deletes:
-        return Plan(deferrals=waits, memory=memory)
+        return Plan(steps=_record_names(world, memory), deferrals=waits, memory=memory)
     changes = [f"{name} is to be {_shortened(value)}" for name, value in upserts.items()]
     changes += [f"{name} is no longer given" for name in deletes]
     step = SetConfigs(upserts=tuple(upserts.items()), deletes=tuple(deletes), reason="; ".join(changes))
     return Plan(steps=(step,), deferrals=waits, memory=memory)
+
+
+def _record_names(world: World, memory: Memory) -> tuple[SetConfigs, ...]:
+    """Store in the cluster's metadata which configs are the operator's, so that a recreated resource can drop them.
+
+    It waits for the end of a rollout, because a controller of an earlier release refuses the request.
+    """
+    if world.configs_managed in (None, memory.configs) or not _is_rolled_out(world):
+        return ()
+    reason = f"the operator manages {', '.join(memory.configs) or 'no config'}"
+    return (SetConfigs(upserts=(), deletes=(), managed=memory.configs, reason=reason),)
 
 
 def why_retention_is_at_stake(world: World) -> str:

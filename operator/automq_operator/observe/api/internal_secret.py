@@ -27,6 +27,11 @@ def unusable_keys(secret: Object) -> list[str]:
     return [key for key in is_usable if not is_usable[key]]
 
 
+def is_owned_by(secret: Object, resource: Object) -> bool:
+    """Whether Kubernetes would delete the Secret with this resource, because an earlier release made that its owner."""
+    return any(each["uid"] == resource["metadata"]["uid"] for each in secret["metadata"].get("ownerReferences", ()))
+
+
 def _token(secret: Object, key: str) -> str:
     text = _stripped(secret, key)
     return text.decode() if len(text) >= _LENGTH_MIN and _HEADER_TEXT.fullmatch(text) else ""

@@ -24,7 +24,7 @@ from automq_operator.loop import StepFailedError
 from automq_operator.manifests.cluster import Cluster, Installation
 from automq_operator.names import Pool
 from automq_operator.observe import backup, desired_state, restore
-from automq_operator.observe.api.internal_secret import token_of
+from automq_operator.observe.api.internal_secret import is_owned_by, token_of
 from automq_operator.observe.api.snapshot import SharedCaches, Snapshot, pods_left, take_snapshot
 from automq_operator.observe.brokers import cluster_id
 from automq_operator.observe.brokers.logins import LoginChecks
@@ -260,8 +260,8 @@ class KubernetesPlatform:
         if (left_out := unflushed(snapshot, cluster, self._metadata)) or cluster.unsupported:
             snapshot = replace(snapshot, unflushed=left_out)
             cluster = desired_state.cluster_of(snapshot, installation, memory)
-        if self._metadata is None:
-            # The admin token may have changed.
+        if self._metadata is None or (snapshot.secret and is_owned_by(snapshot.secret, snapshot.resource)):
+            # The admin token may have changed, or a step is about to change the Secret.
             self._shared.expire_secret(self._namespace, self._name)
         snapshot = await self._with_secrets_accepted(snapshot, brokers, answering)
         snapshot = await self._with_stranded(snapshot, cluster, brokers, answering)
