@@ -47,6 +47,8 @@ from automq_broker.wire.apis.k46_list_partition_reassignments import (
 from automq_broker.wire.codes import ErrorCode
 
 _VALIDATION_COST, _LOOKUP_COST = 10, 3
+_MOVES_PER_COMMAND = 500
+"""The controller decides a command without yielding."""
 
 _Moves = list[tuple[ReassignablePartition, ReassignablePartitionResponse]]
 
@@ -81,8 +83,10 @@ async def alter(
             except ClientFault as fault:
                 row.error_code, row.error_message = fault.code, fault.message or None
     deadline = deadline_of(request.timeout_ms)
-    for target in dict.fromkeys(target for target, _ in wanted.values()):
-        await _move(target, {key: row for key, (node, row) in wanted.items() if node == target}, deadline, context)
+    commands: dict[tuple[NodeId, int], dict[StreamId, ReassignablePartitionResponse]] = {}
+    for position, (stream_id, (target, row)) in enumerate(wanted.items()):
+        commands.setdefault((target, position // _MOVES_PER_COMMAND), {})[stream_id] = row
+    await run_each(_move(target, rows, deadline, context) for (target, _), rows in commands.items())
     await run_each(_remember_replicas(name, moves, deadline, context) for name, moves in by_topic.items())
     return response
 
@@ -104,7 +108,7 @@ async def _move(
     deadline: float,
     context: RequestContext,
 ) -> None:
-    """Assign all partitions that move to one broker in a single metadata commit."""
+    """Assign these partitions to one broker with one command."""
     command = AssignStreams(stream_ids=tuple(rows), node_id=target)
     try:
         await context.services.submit(command, deadline - asyncio.get_running_loop().time())
