@@ -48,9 +48,13 @@ def an_exporter_asks_for_every_partition_for_each_group(large):
 
     with large.measuring():
         scrape(0)
-    with large.measuring() as meter:
-        scrape(1)
-    assert meter.total_lines < 110 * len(TOPICS)
+    totals = []
+    for n in (1, 2, 3):
+        with large.measuring() as meter:
+            scrape(n)
+        totals.append(meter.total_lines)
+    # The meter also counts periodic work, and one round of the log cleaner costs more than a scrape.
+    assert min(totals) < 110 * len(TOPICS)
 
 
 @covers("OffsetFetch")
