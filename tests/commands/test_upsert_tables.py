@@ -40,6 +40,31 @@ def test_a_key_change_waits_for_the_backlog_of_the_old_key_in_another_partition(
     assert site.lake.query(("default", "shop"), "SELECT id, ltrim(body, '0') FROM t") == [(2, "299")]
 
 
+def test_a_deleted_key_does_not_return_from_the_backlog_of_another_partition(site):  # noqa: F811
+    site.create("moved", {tables.UPSERT: "true", tables.ENABLE: "false", tables.COMMIT_INTERVAL_MS: "100"})
+    backlog = [(0, 1000 + at, "other", b"v" * 100_000) for at in range(300)]
+    send(site, "moved", [*backlog, (0, 2000, "moved", "old"), (1, 3000, "moved", None)])
+    site.set("moved", tables.ENABLE, "true")
+    site.wait_for(tables.ROWS, "moved", 302)
+    assert site.lake.query(("default", "moved"), "SELECT decode(_key) FROM t") == [("other",)]
+
+
+def test_a_table_that_may_have_missed_a_tombstone_halts_until_it_is_reset(site):  # noqa: F811
+    site.create("late", {tables.UPSERT: "true", "cleanup.policy": "compact", "delete.retention.ms": "0"})
+    send(site, "late", [(0, 1000, "a", "0")])
+    site.wait_for(tables.ROWS, "late", 1)
+    producer = Producer({"bootstrap.servers": site.broker.bootstrap, "transactional.id": "late"})
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    producer.produce("late", "1", "a", 0)
+    producer.commit_transaction(30)  # its marker looks like a removed tombstone
+    assert "may keep rows that were deleted" in site.status("late", "halted").reason
+    site.set("late", "delete.retention.ms", "86400000")
+    assert "is reset" in site.automq("tables", "reset", "late", "--yes", *site.catalog).out
+    site.status("late", "running", lag=0)
+    assert site.lake.query(("default", "late"), "SELECT decode(value) FROM t") == [("1",)]
+
+
 def test_pausing_partitions_loses_and_repeats_no_record(site, monkeypatch):  # noqa: F811
     monkeypatch.setattr(ordering, "_PARTITION_BYTES_MIN", 0)
     monkeypatch.setattr(ordering, "_HELD_BYTES", 2 << 20)

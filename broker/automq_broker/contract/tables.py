@@ -38,6 +38,10 @@ ERASURE_REQUESTED_MS: Final = "automq.table.topic.erasure.requested.ms"
 
 The worker may not describe the brokers' configs.
 """
+ERASURE_DEADLINE_MS_DEFAULT: Final = 7 * 86_400_000
+"""Applies while the brokers are of a release that does not describe the deadline."""
+ERASURE_CHECKS: Final = 50
+"""The least number of times that the upkeep of an upsert table runs within the deadline."""
 READ_ONLY_ENTRIES: Final = (HOLD, ERASURE_DEADLINE_MS, ERASURE_REQUESTED_MS)
 
 DEFAULTS: Final[Mapping[str, str]] = {
@@ -376,7 +380,7 @@ def _counter(name: str, meaning: str) -> Metric:
 LAG: Final = _gauge("automq_table_lag_records", "Offsets of the topic that are not committed to its table yet.")
 LAST_COMMIT: Final = _gauge(
     "automq_table_last_commit_timestamp_seconds",
-    "Time of the table's last commit. An idle topic makes no commits. Absent before the first commit.",
+    "Time of the table's last commit. An idle append table makes no commits. Absent before the first commit.",
 )
 BEHIND: Final = _gauge(
     "automq_table_behind_seconds",

@@ -5,7 +5,7 @@ The worker is a Kafka consumer in a process of its own. `worker` reads the topic
 """
 
 from enum import IntEnum
-from typing import Final
+from typing import Final, NamedTuple
 
 SOURCE_FIELD: Final = b"automq.source"
 """The key of the Arrow field metadata in which `rows` tells `iceberg` a field's name in its schema, as a JSON string."""
@@ -24,6 +24,14 @@ CHANGE_COLUMN: Final = "_change"
 - `new_key`: the key that the row got instead of this deleted one, or null.
 - `old_key`: the key that the row had before this change, or null.
 """
+
+
+class CaughtUp(NamedTuple):
+    """An upsert table has all records that its topic had at `time_ms`. See `worker.tombstones`."""
+
+    time_ms: int
+    retention_ms: int | None
+    """The topic's `delete.retention.ms` at that time, or None if that is unknown or the topic was not compacted."""
 
 
 class TableVersion(IntEnum):

@@ -1,6 +1,7 @@
 """`automq tables reset`: move a halted table's position to offsets that its topic has."""
 
 import contextlib
+import time
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -13,6 +14,7 @@ from automq_broker.commands.tables.options import FROM_VARIABLES, CatalogOptions
 from automq_broker.commands.topic.confirmation import confirm
 from automq_broker.contract.tables import ANY_NAMESPACE, LOCAL_CATALOG, LOCAL_WAREHOUSE, NAME
 from automq_broker.kernel.errors import Refused
+from automq_broker.tables import CaughtUp
 from automq_broker.tables.errors import HaltedError, UnavailableError
 
 
@@ -39,9 +41,9 @@ def reset(
 ) -> None:
     """Let a table continue at offsets that its topic has.
 
-    Use it after retention has passed the table, or after its topic was recreated. The table keeps its rows. Each
-    partition continues at the nearest offset that exists, and a recreated topic is read from its start. Give the catalog
-    and namespace options of the worker, which may keep running.
+    Use it after retention or compaction has passed the table, or after its topic was recreated. The table keeps its
+    rows. Each partition continues at the nearest offset that exists, and a recreated topic is read from its start. Give
+    the catalog and namespace options of the worker, which may keep running.
     """
     require_extra()
     if not catalog.uri:
@@ -65,6 +67,7 @@ def _reset(
     from automq_broker.tables.iceberg.position import Source  # noqa: PLC0415
     from automq_broker.tables.worker import cluster as requests  # noqa: PLC0415
     from automq_broker.tables.worker.table import job_of  # noqa: PLC0415
+    from automq_broker.tables.worker.tombstones import is_too_old  # noqa: PLC0415
 
     client = requests.Cluster(cluster.config())
     cluster_id, topics = client.topics([topic])
@@ -95,16 +98,20 @@ def _reset(
         ends = client.end_offsets(topic, described.leaders, stable=True)
         after = {"earliest": starts, "latest": ends}.get(to or "") or nearest_offsets(before, starts, ends)
         changed = [(n, before.get(n, "-"), offset) for n, offset in sorted(after.items()) if offset != before.get(n, 0)]
-        if is_same_topic and not changed:
+        now = CaughtUp(time.time_ns() // 1_000_000, job.tombstone_retention_ms)
+        is_late = is_too_old((stored and stored.caught_up) or CaughtUp(0, None), now.retention_ms, now.time_ms)
+        if is_same_topic and not changed and not is_late:
             click.echo(f"{job.table} needs no reset: the topic has its position.")
             return
         if changed:
             print_table("", ("partition ", "position ", "new position "), changed)
         action = "move the position of" if is_same_topic else f"add the records of the current topic {topic} to"
+        if job.config.is_upsert:
+            click.echo(f"The rows of keys whose tombstones it has missed stay in the table. A new {NAME} avoids that.")
         confirm(f"{action} {job.table}", yes)
         if stored is not None and writer.stored_position(catalog, name) != stored:
             raise Refused(f"{job.table} has advanced meanwhile, so nothing was changed")
-        writer.reset(catalog, name, source, after)
+        writer.reset(catalog, name, source, after, now if job.config.is_upsert else None)
     click.echo(f"{job.table} is reset. A halted table resumes within 30 s.")
 
 

@@ -32,20 +32,23 @@ _MAX_EXPIRED = 200
 class Cleanup:
     """The jobs that remove things from a table. Each is a generator, and the table may change whenever it yields."""
 
-    def __init__(self, table: OwnedTable, settings: UpkeepSettings) -> None:
+    def __init__(self, table: OwnedTable, settings: UpkeepSettings, snapshot_age_s: float) -> None:
+        """A snapshot that is older than `snapshot_age_s` also expires if it is among the newest."""
         self._table = table
+        self._snapshot_age_s = snapshot_age_s
         self._settings = settings
         self._waiting: deque[tuple[float, str]] = deque()
         self._next_sweep_s = 0.0
 
     def expire_snapshots(self) -> Iterator[None]:
         """Remove old snapshots from the metadata, and schedule the deletion of the files that only they held."""
-        table = self._table
-        if len(_expirable(table.metadata, self._settings)) < max(1, self._settings.snapshots // 2):
+        table, cutoff_ms = self._table, (time.time() - self._snapshot_age_s) * 1000
+        found = _expirable(table.metadata, self._settings, cutoff_ms)
+        if len(found) < max(1, self._settings.snapshots // 2) and all(each.timestamp_ms > cutoff_ms for each in found):
             return
         table.reload()
         before = table.metadata
-        expired = _expirable(before, self._settings)[:_MAX_EXPIRED]
+        expired = _expirable(before, self._settings, cutoff_ms)[:_MAX_EXPIRED]
         refs = [
             AssertRefSnapshotId(ref=name, snapshot_id=ref.snapshot_id)
             for name, ref in before.refs.items()
@@ -144,14 +147,16 @@ class Cleanup:
             return False
 
 
-def _expirable(metadata: TableMetadata, settings: UpkeepSettings) -> list[Snapshot]:
+def _expirable(metadata: TableMetadata, settings: UpkeepSettings, cutoff_ms: float) -> list[Snapshot]:
     """Return the snapshots that may expire, the oldest first. The table's own retention settings can only keep more."""
     main = metadata.refs.get("main")
     if main is None:
         return []
-    count = max(1, settings.snapshots, main.min_snapshots_to_keep or 0, _number(metadata, "min-snapshots-to-keep"))
+    ancestors = list(ancestors_of(metadata.current_snapshot(), metadata))
+    recent = sum(each.timestamp_ms > cutoff_ms for each in ancestors[: settings.snapshots])
+    count = max(1, recent, main.min_snapshots_to_keep or 0, _number(metadata, "min-snapshots-to-keep"))
     age_ms = max(main.max_snapshot_age_ms or 0, _number(metadata, "max-snapshot-age-ms"))
-    history = [each.snapshot_id for each in ancestors_of(metadata.current_snapshot(), metadata)]
+    history = [each.snapshot_id for each in ancestors]
     if (ours := newest_with_position(metadata)) is not None:
         count = max(count, history.index(ours.snapshot_id) + 1)
     kept = set(history[:count])

@@ -1,7 +1,7 @@
 """Rewrites files in `replace` snapshots, which change no row.
 
 It joins the small data files of a partition. In an upsert table it also rewrites data files without their deleted rows, and
-joins delete files.
+manifests without their removed files, and joins delete files.
 """
 
 import time
@@ -9,6 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -31,6 +32,14 @@ MAX_DELETED_SHARE = 0.2
 
 _MAX_FILES = 50
 _CHECK_INTERVAL_S = 600
+
+
+class Erasure(NamedTuple):
+    """The ages at which files and manifests are rewritten if they hold anything deleted, and how often that is checked."""
+
+    file_age_s: float
+    manifest_age_s: float
+    check_s: float
 
 
 @dataclass(slots=True, eq=False)
@@ -58,16 +67,23 @@ class _File:
 class Compaction:
     """Finds and rewrites files. One commit writes at most two large files' worth, or one file of another program."""
 
-    def __init__(self, table: OwnedTable, join_files: int, *, is_upsert: bool) -> None:
+    def __init__(self, table: OwnedTable, join_files: int, erasure: Erasure, *, is_upsert: bool) -> None:
         self._table = table
         self._join_files = max(2, join_files)
         self._is_upsert = is_upsert
+        self._erasure = erasure
+        self._requested_s = 0.0
         self._files: dict[str, list[_File]] = {}
         """The files that may be rewritten, by manifest. In an append table, those are the small ones that we wrote."""
         self._counts: dict[DataFile, dict[str, int]] = {}
         """How many rows of which data files each delete file lists."""
         self._due_at_sequence_number = 0
         self._due_at_s = 0.0
+
+    def erase_before(self, time_s: float) -> None:
+        """Rewrite the data files from before this time as soon as they have a deleted row. A future time waits."""
+        if self._requested_s != time_s <= time.time():
+            self._requested_s, self._due_at_s = time_s, 0.0
 
     def steps(self) -> Iterator[None]:
         """Make commits until no files are worth rewriting. The table may change whenever the generator yields."""
@@ -77,14 +93,30 @@ class Compaction:
         self._due_at_sequence_number = table.metadata.next_sequence_number() + (
             1 if self._is_upsert else self._join_files
         )
-        self._due_at_s = time.monotonic() + _CHECK_INTERVAL_S
+        self._due_at_s = time.monotonic() + min(_CHECK_INTERVAL_S, self._erasure.check_s)
         while True:
             for manifest in table.manifests(table.metadata.current_snapshot()):
                 if manifest.manifest_path not in self._files:
                     self._read(manifest)
                     yield
-            if not self._rewrite_some():
+            if not (self._rewrite_some() or self._rewrite_old_manifests()):
                 return
+
+    def _rewrite_old_manifests(self) -> bool:
+        """Commit the old manifests without their entries for removed files. Returns whether a commit was made."""
+        table, cutoff_s = self._table, time.time() - self._erasure.manifest_age_s
+        old = [
+            each.manifest_path
+            for each in table.manifests(table.metadata.current_snapshot())
+            if each.deleted_files_count
+            and (table.written_at(each.manifest_path) or 0) < cutoff_s
+            and can_write(table.metadata.specs()[each.partition_spec_id], table.metadata.schema())
+        ]
+        if not old:
+            return False
+        builder = SnapshotBuilder(table)
+        builder.remove({path: set() for path in old[:_MAX_FILES]})
+        return table.commit(builder.finish(Operation.REPLACE, table.position()))
 
     def _rewrite_some(self) -> bool:
         """Make at most one commit, and return whether another should follow.
@@ -141,8 +173,10 @@ class Compaction:
         """Return the groups of data files to rewrite now, and whether no others are waiting."""
         groups: list[list[_File]] = []
         chosen: list[_File] = []
+        cutoff_s = max(time.time() - self._erasure.file_age_s, self._requested_s)
         for of_partition in _by_partition(files):
-            if group := _with_many_deleted(of_partition) or self._worth_joining(list(filter(_is_small, of_partition))):
+            small = list(filter(_is_small, of_partition))
+            if group := _to_lose_deleted_rows(of_partition, cutoff_s) or self._worth_joining(small):
                 chosen += group
                 if groups and (_weight(chosen) > 2 or len(chosen) > _MAX_FILES):
                     return groups, False
@@ -218,8 +252,13 @@ def _by_partition(files: Iterable[_File]) -> list[list[_File]]:
     return sorted(partitions.values(), key=len, reverse=True)
 
 
-def _with_many_deleted(files: list[_File]) -> list[_File]:
-    group = [file for file in files if file.deleted_share >= MAX_DELETED_SHARE]
+def _to_lose_deleted_rows(files: list[_File], cutoff_s: float) -> list[_File]:
+    """Return files that have many deleted rows, or that have any and were written before the cutoff."""
+    group = [
+        file
+        for file in files
+        if file.deleted_share >= MAX_DELETED_SHARE or (file.deleted and (file.written_at or 0) <= cutoff_s)
+    ]
     group = sorted(group, key=lambda file: file.deleted_share, reverse=True)[:_MAX_FILES]
     while len(group) > 1 and _weight(group) > 2:
         group.pop()

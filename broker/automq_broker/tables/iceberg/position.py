@@ -5,19 +5,20 @@ The copy in the table properties survives when another program adds a snapshot a
 
 The value is a JSON object. `version` is the table's `TableVersion`. `offsets` is a list indexed by partition, with -1 where
 nothing has been read. Beyond 100 partitions, `offsets-zlib` replaces it: the same list as JSON, compressed and in base64.
+An upsert table also has `caught-up`, a list with the fields of `CaughtUp`. Earlier releases ignore and drop it.
 """
 
 import base64
 import json
 import zlib
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.snapshots import Snapshot, ancestors_of
 
-from automq_broker.tables import TableVersion
+from automq_broker.tables import CaughtUp, TableVersion
 from automq_broker.tables.errors import HaltedError
 
 POSITION_KEY = "automq.position"
@@ -44,6 +45,7 @@ class Position:
 
     source: Source
     offsets: Mapping[int, int]
+    caught_up: CaughtUp | None = field(default=None, compare=False)
 
     def encode(self, sequence_number: int, version: TableVersion) -> str:
         """Return the stored form for the snapshot with this sequence number. A table without snapshots uses 0."""
@@ -55,6 +57,8 @@ class Position:
             "topic-id": self.source.topic_id,
             "sequence-number": sequence_number,
         }
+        if self.caught_up is not None:
+            fields["caught-up"] = self.caught_up
         if len(offsets) <= _MAX_PLAIN_OFFSETS:
             fields["offsets"] = offsets
         else:
@@ -123,7 +127,10 @@ def _decode(text: str, name: str) -> _Stored:
         offsets = fields["offsets"] if packed is None else json.loads(zlib.decompress(base64.b64decode(packed)))
         source = Source(fields["cluster-id"], fields["topic"], fields["topic-id"])
         known = {partition: offset for partition, offset in enumerate(offsets) if offset >= 0}
-        return _Stored(Position(source, known), int(fields["sequence-number"]), TableVersion(fields["version"]))
+        caught_up = CaughtUp(*fields["caught-up"][:2]) if "caught-up" in fields else None
+        return _Stored(
+            Position(source, known, caught_up), int(fields["sequence-number"]), TableVersion(fields["version"])
+        )
     except (ValueError, KeyError, TypeError, zlib.error):
         raise HaltedError(
             f"the property {POSITION_KEY} of the table {name} is damaged: restore it, or set another automq.table.topic.name"

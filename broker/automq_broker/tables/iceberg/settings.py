@@ -9,6 +9,7 @@ from urllib.parse import unquote, urlsplit
 
 from automq_broker.adapters.filesystem.files import sync_directory
 from automq_broker.contract.private_files import private_directory_mode
+from automq_broker.contract.tables import ERASURE_DEADLINE_MS_DEFAULT
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.properties import parse_properties, text_of
 
@@ -25,13 +26,15 @@ class UpkeepSettings:
 
     enabled: bool = True
     snapshots: int = 20
-    """The number of newest snapshots that never expire."""
+    """The number of newest snapshots that do not expire, except for the erasure deadline."""
     delete_delay_s: float = 3600.0
     """How long a file outlives its last snapshot, so that running queries can finish."""
     orphan_age_s: float = 3 * 86400.0
     """The age at which a file that was never committed is removed."""
     join_files: int = 10
     """The number of small files in a partition at which they are joined."""
+    erasure_deadline_s: float = ERASURE_DEADLINE_MS_DEFAULT / 1000
+    """The time within which a row that an upsert table has deleted or replaced leaves the warehouse. See `upkeep`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,11 +1,24 @@
-"""Runs a table's upkeep jobs between commits, for a few seconds at a time."""
+"""Runs a table's upkeep jobs between commits, for a few seconds at a time.
 
+A row that an upsert table has deleted leaves the warehouse within the erasure deadline, in four steps:
+
+1. Its data file is rewritten once that is half the deadline old. So no file is rewritten for this more often.
+2. The manifest that lists the file as removed still has its bounds and partition values. It is rewritten a tenth later.
+3. The snapshots that have either expire when they are a tenth old.
+4. Their files are deleted at most a tenth later, also as orphans after a restart.
+
+The rest is a reserve. Each step goes by the age of a file or snapshot, so a restart delays none of the first three.
+"""
+
+import math
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 
+from automq_broker.contract.tables import ERASURE_CHECKS
 from automq_broker.tables.errors import UnavailableError
 from automq_broker.tables.iceberg.cleanup import Cleanup
-from automq_broker.tables.iceberg.compaction import Compaction
+from automq_broker.tables.iceberg.compaction import Compaction, Erasure
 from automq_broker.tables.iceberg.settings import UpkeepSettings
 from automq_broker.tables.iceberg.table import OwnedTable
 
@@ -19,12 +32,23 @@ class Upkeep:
         self._table = table
         self._uuid = table.metadata.table_uuid
         self._enabled = settings.enabled and not table.catalog.does_own_upkeep
-        cleanup = Cleanup(table, settings)
-        compaction = Compaction(table, settings.join_files, is_upsert=is_upsert)
+        deadline_s = settings.erasure_deadline_s if is_upsert else math.inf
+        step_s = deadline_s / 10
+        cleanup = Cleanup(
+            table,
+            replace(
+                settings,
+                delete_delay_s=min(settings.delete_delay_s, step_s),
+                orphan_age_s=min(settings.orphan_age_s, step_s),
+            ),
+            snapshot_age_s=step_s,
+        )
+        erasure = Erasure(file_age_s=deadline_s / 2, manifest_age_s=step_s, check_s=deadline_s / ERASURE_CHECKS)
+        self._compaction = compaction = Compaction(table, settings.join_files, erasure, is_upsert=is_upsert)
         self._jobs = (cleanup.delete_files, cleanup.expire_snapshots, compaction.steps, cleanup.find_orphans)
         self._running: dict[int, Iterator[None]] = {}
 
-    def run(self) -> bool:
+    def run(self, erasure_requested_s: float) -> bool:
         """Run each job for its share of `RUN_S`, and return whether one is unfinished.
 
         Raises UnavailableError. A job that fails does not stop the others, and starts again in a later run.
@@ -33,6 +57,7 @@ class Upkeep:
             self._table.reload()  # the credentials of the last load may have expired since
         if not self._enabled or self._table.metadata.properties.get("gc.enabled", "").lower() == "false":
             return False
+        self._compaction.erase_before(erasure_requested_s)
         end_s, failures = time.monotonic() + RUN_S, []
         for index, job in enumerate(self._jobs):
             if self._table.metadata.table_uuid != self._uuid:

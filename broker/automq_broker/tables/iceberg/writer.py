@@ -16,7 +16,7 @@ from pyiceberg.table.update import SetPropertiesUpdate
 
 from automq_broker.contract.table_partitioning import PartitionTerm
 from automq_broker.contract.tables import NAME, UPSERT
-from automq_broker.tables import TableVersion
+from automq_broker.tables import CaughtUp, TableVersion
 from automq_broker.tables.errors import HaltedError, UnavailableError
 from automq_broker.tables.iceberg.bad_rows import count_bad_rows
 from automq_broker.tables.iceberg.catalog import Catalog, TableName
@@ -100,6 +100,13 @@ class TableWriter:
         return None if snapshot is None else snapshot.timestamp_ms
 
     @property
+    def caught_up(self) -> CaughtUp | None:
+        """What the last commit stored, or the time of one that stored nothing. None if the table has no position yet."""
+        if not self._offsets:
+            return None
+        return self._table.position().caught_up or CaughtUp(self.last_commit_ms or 0, None)
+
+    @property
     def location(self) -> str:
         """The table's directory in the warehouse."""
         return self._table.metadata.location
@@ -120,12 +127,12 @@ class TableWriter:
             self._has_rows = True
             self._staging.add(rows, layout)
 
-    def commit(self, next_offsets: Mapping[int, int]) -> bool:
+    def commit(self, next_offsets: Mapping[int, int], caught_up: CaughtUp | None = None) -> bool:
         """Commit the staged rows, which must be those from `position` up to `next_offsets`. Other partitions stay as they are.
 
         Returns True if the table now holds the rows. Returns False if the table has changed so that they no longer fit: the
-        rows are dropped, and the caller must read again from `position`. Without new offsets the method writes nothing, but
-        still detects such a change.
+        rows are dropped, and the caller must read again from `position`. Without new offsets or a new `caught_up`, the
+        method writes nothing, but still detects such a change.
 
         After an UnavailableError the outcome is unknown. The caller may call the method again or open a new writer.
         """
@@ -138,7 +145,10 @@ class TableWriter:
             self._table.reload()
             stored = self._stored_offsets()
             is_same_table = self._table.metadata.table_uuid == self._uuid
-            if is_same_table and stored == target:  # by an earlier attempt, or by another writer with the same records
+            is_renewal = target == self._offsets and caught_up not in (None, self._table.position().caught_up)
+            if (
+                is_same_table and stored == target and not is_renewal
+            ):  # by an earlier attempt, or by another writer with the same records
                 self._table.write_version_hint()
                 self._start_at(stored)
                 return True
@@ -146,7 +156,7 @@ class TableWriter:
             if not (is_same_table and stored == self._offsets and fits):
                 self._start_at(stored)
                 return False
-            if self._try_commit(Position(self._table.source, target)):
+            if self._try_commit(Position(self._table.source, target, caught_up)):
                 self._start_at(target)
                 return True
         raise UnavailableError(
@@ -157,12 +167,13 @@ class TableWriter:
         """Return the number of committed bad rows, or None if it is unknown. Reads all manifests."""
         return count_bad_rows(self._table)
 
-    def upkeep(self) -> bool:
+    def upkeep(self, erasure_requested_ms: int = 0) -> bool:
         """Join small files, expire snapshots and delete unused files for a few seconds, also while rows are staged.
 
+        In an upsert table, files from before `erasure_requested_ms` lose their deleted rows without waiting for the deadline.
         Returns whether work remains, which the next call continues.
         """
-        return self._upkeep.run()
+        return self._upkeep.run(erasure_requested_ms / 1000)
 
     def close(self) -> None:
         """Drop the staged rows."""
@@ -248,19 +259,21 @@ def stored_position(catalog: Catalog, name: TableName) -> Position | None:
     return None if table is None else position_of(table.metadata, ".".join(name))
 
 
-def reset(catalog: Catalog, name: TableName, source: Source, offsets: Mapping[int, int]) -> None:
+def reset(
+    catalog: Catalog, name: TableName, source: Source, offsets: Mapping[int, int], caught_up: CaughtUp | None = None
+) -> None:
     """Make a table continue at `offsets` of `source`. Its rows stay, and a running writer notices at its next commit.
 
     Raises HaltedError if the table was not created for a topic of this name.
     """
-    table = OwnedTable(catalog, name, source)
+    table, position = OwnedTable(catalog, name, source), Position(source, offsets, caught_up)
     for _ in range(_ATTEMPTS):
         with catalog.failures(f"write to {table.metadata.location}"):
-            updates = SnapshotBuilder(table).finish(Operation.APPEND, Position(source, offsets))
+            updates = SnapshotBuilder(table).finish(Operation.APPEND, position)
         if table.commit(updates):
             return
         table.reload()
         with suppress(HaltedError):
-            if table.position() == Position(source, offsets):
+            if (stored := table.position()) == position and stored.caught_up == caught_up:
                 return
     raise UnavailableError(f"other programs changed the table {table.name} during {_ATTEMPTS} attempts to commit")

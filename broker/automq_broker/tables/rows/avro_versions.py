@@ -66,10 +66,8 @@ class _Comparison:
         if _meaning(old) != _meaning(new):
             return False
         match old["type"]:
-            case "record":
-                if (names := (old["name"], new["name"])) in self._seen:  # any disagreement ends the comparison
-                    return True
-                self._seen.add(names)
+            case "record" if (names := (old["name"], new["name"])) not in self._seen:
+                self._seen.add(names)  # once is enough, because any disagreement ends the comparison
                 return len(old["fields"]) == len(new["fields"]) and self._common_fields_agree(old, new)
             case "union":
                 pairs = zip(old["branches"], new["branches"], strict=False)

@@ -25,9 +25,12 @@ _CLASSES: Final = "".join(
     next((name for name, members in _MEMBERS.items() if chr(byte) in members), "x") for byte in range(256)
 ).encode()
 """Translates each byte of JSON to its class, so that patterns for numbers begin with literal text, which is found fast."""
-_MANY_DIGITS: Final = re.compile(b"0" * 16 + rb"0*+(?:e-?0+)?(?=,)")
+_MANY_DIGITS: Final = re.compile(
+    b"0" * 16 + rb"0*(?:e-?0+)?"
+)  # a lookahead would take quadratic time on a long string of digits
 _LARGE_EXPONENT: Final = re.compile(rb"0e-?000+(?=,)")
 """A double keeps every number that has at most 15 digits, and at most two in its exponent."""
+_SEPARATOR: Final = ord(",")
 _SCANNED_TOGETHER: Final = 64
 
 
@@ -109,7 +112,7 @@ def _may_be_rounded(texts: Sequence[bytes]) -> set[int]:
 def _unusual_numbers(text: bytes) -> list[int]:
     """Return the positions of the long numbers that are not written as a double prints. Some may be inside strings."""
     classes = text.translate(_CLASSES)
-    spans = list(map(re.Match.span, _MANY_DIGITS.finditer(classes)))
+    spans = [each.span() for each in _MANY_DIGITS.finditer(classes) if classes[each.end()] == _SEPARATOR]
     spans += ((classes.rfind(b",", 0, each.start()) + 1, each.end()) for each in _LARGE_EXPONENT.finditer(classes))
     numbers = [text[start:end] for start, end in spans]
     written = b"[%b]" % b",".join(numbers)

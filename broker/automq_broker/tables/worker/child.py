@@ -88,7 +88,7 @@ class TableThread:
         before = self.progress
         task.progress = replace(task.progress, rows=before.rows, bad_rows=before.bad_rows, commits=before.commits)
         try:
-            while self._wanted == job:
+            while task.follow(self._wanted):
                 delay_s = task.step()
                 self.progress = task.progress
                 self._pause(delay_s)
@@ -114,6 +114,7 @@ def _dependencies(job: Job, process: Process, catalog: Callable[[], Catalog]) ->
         new_converter=lambda job, version: new_converter(job.topic, job.config, connections.registry, version),
         quarantine=Quarantine(job, connections.registry, notes_directory() / job.topic_id.encode().hex()),
         now=time.monotonic,
+        now_ms=lambda: time.time_ns() // 1_000_000,
     )
 
 
@@ -122,12 +123,13 @@ def _open_writer(job: Job, catalog: Catalog, upkeep: UpkeepSettings) -> TableWri
     upserts = Upserts(find_placeholders if config.unwraps_debezium else None) if config.is_upsert else None
     # The time of a row's last change makes a poor partition: every update would delete from an old one.
     partitioning = () if config.is_upsert and config.has_default_partitioning else config.partition_by
+    upkeep = replace(upkeep, erasure_deadline_s=job.erasure_deadline_ms / 1000)
     return TableWriter.open(catalog, (config.namespace, config.name), source, partitioning, upkeep, upserts)
 
 
 def _open_reader(job: Job, offsets: Mapping[int, int], process: Process) -> Reader | OrderedReader:
     reader = Reader(process.connections.kafka, job.topic, offsets, len(process.jobs))
-    needs_order = job.config.is_upsert and job.config.unwraps_debezium and len(offsets) > 1
+    needs_order = job.config.is_upsert and len(offsets) > 1
     return OrderedReader(reader, offsets, time.monotonic) if needs_order else reader
 
 

@@ -22,7 +22,7 @@ from automq_broker.contract.tables import CONFIG_PREFIX, GROUP, Report
 from automq_broker.tables.errors import UnavailableError
 
 TIMEOUT_S: Final = 5.0
-RETENTION_CONFIGS: Final = ("cleanup.policy", "retention.ms", "retention.bytes")
+RETENTION_CONFIGS: Final = ("cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms")
 _TOPICS_PER_REQUEST: Final = 500
 _COORDINATOR_MOVES: Final = (
     KafkaError.COORDINATOR_LOAD_IN_PROGRESS,

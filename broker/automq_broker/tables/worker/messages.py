@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import IO, Any, Final, Literal
 
-from automq_broker.contract.tables import State, TableConfig
+from automq_broker.contract.tables import ERASURE_DEADLINE_MS_DEFAULT, State, TableConfig
 from automq_broker.schema_registry.registry import Registry
 from automq_broker.tables.iceberg.settings import CatalogSettings, UpkeepSettings
 
@@ -33,6 +33,11 @@ class Job:
     topic_id: str
     partitions: int
     config: TableConfig
+    tombstone_retention_ms: int | None = None
+    """The topic's `delete.retention.ms`, or None unless the topic is compacted and the table is an upsert table."""
+
+    erasure_deadline_ms: int = ERASURE_DEADLINE_MS_DEFAULT
+    erasure_requested_ms: int = 0
 
     @property
     def table(self) -> str:

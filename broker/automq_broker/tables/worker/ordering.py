@@ -1,19 +1,25 @@
 """Reads the partitions of a topic in step, by the timestamps of their records.
 
-Debezium can spread the changes of one row over partitions: it sends a new primary key as a delete and an insert, and a key
-moves when its schema changes or partitions are added. A commit must not hold such a change without the earlier ones.
+The changes of one row of an upsert table can be spread over partitions: a key moves when partitions are added or its producer
+or schema changes, and Debezium sends a new primary key as a delete and an insert. A commit must not hold such a change without
+the earlier ones. A deleted key has no row to compare with, so an earlier record in a later commit would bring it back.
 """
 
 import math
+import time
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from itertools import groupby
+from operator import methodcaller
 from typing import Any, Final
 
 from automq_broker.tables.worker.reader import Batch, Reader
 
 IDLE_WAIT_S: Final = 2.0
 """How long a record waits for earlier ones in partitions that are at their end. The producer may still be sending them."""
+_AHEAD_MAX_S: Final = 60.0
+"""A timestamp further in the future counts as this far ahead, so that one wrong record does not disturb the order for long."""
 _HELD_BYTES: Final = 32 << 20
 _PARTITION_BYTES_MIN: Final = 2 << 20
 _RECORD_OVERHEAD_BYTES: Final = 500
@@ -26,6 +32,8 @@ class _Partition:
     """The records that wait, each with the highest timestamp up to it."""
     size: int = 0
     timestamp: float = -math.inf
+    complete: float = -math.inf
+    """The timestamp up to which it is no longer waited for, because it has reached its end since."""
     is_at_end: bool = False
     end: int | None = None
     """An end that has not been reported yet."""
@@ -68,30 +76,37 @@ class OrderedReader:
         self._reader.close()
 
     def _hold(self, batch: Batch) -> None:
-        for record in batch.records:
-            each = self._partitions[record.partition()]
-            each.timestamp = max(each.timestamp, record.timestamp()[1])
-            each.held.append((each.timestamp, record))
-            each.size += _size(record)
-            each.next_offset, each.is_at_end = record.offset() + 1, False
+        latest = (time.time() + _AHEAD_MAX_S) * 1000
+        for number, run in groupby(batch.records, methodcaller("partition")):
+            each, records = self._partitions[number], list(run)
+            timestamp = each.timestamp
+            for record in records:
+                if (own := record.timestamp()[1]) > timestamp:
+                    timestamp = own if own < latest else latest
+                each.held.append((timestamp, record))
+            each.timestamp, each.size = timestamp, each.size + _size(records)
+            each.next_offset, each.is_at_end = records[-1].offset() + 1, False
         for number, end in batch.ends.items():
             each = self._partitions[number]
+            each.complete = self._waited_for  # busy partitions are rarely all at their ends at once
             each.end, each.is_at_end, each.next_offset = end, end >= each.next_offset, max(end, each.next_offset)
         if batch.records:
             self._arrivals.append((self._now(), max(each.timestamp for each in self._partitions.values())))
 
     def _release(self) -> list[Any]:
-        partitions, records = self._partitions.values(), []
+        partitions = self._partitions.values()
+        records: list[Any] = []
         # A partition's next record can have the same timestamp as its last.
         complete = min(
-            max(each.timestamp - 1, self._waited_for if each.is_at_end else -math.inf) for each in partitions
+            max(each.timestamp - 1, self._waited_for if each.is_at_end else each.complete) for each in partitions
         )
         for each in partitions:
             # A partition whose records all have one timestamp cannot be paused, so its memory is bounded here.
             is_overfull = each.size > _HELD_BYTES and not _is_ahead(each)
-            while each.held and (each.held[0][0] <= complete or is_overfull):
-                records.append(each.held.popleft()[1])
-                each.size -= _size(records[-1])
+            held, first = each.held, len(records)
+            while held and (held[0][0] <= complete or is_overfull):
+                records.append(held.popleft()[1])
+            each.size -= _size(records[first:])
         return records
 
     def _pause_those_ahead(self) -> None:
@@ -110,5 +125,5 @@ def _is_ahead(partition: _Partition) -> bool:
     return bool(partition.held) and partition.held[0][0] < partition.timestamp
 
 
-def _size(record: Any) -> int:
-    return len(record) + _RECORD_OVERHEAD_BYTES
+def _size(records: list[Any]) -> int:
+    return sum(map(len, records)) + len(records) * _RECORD_OVERHEAD_BYTES

@@ -7,6 +7,9 @@ from automq_broker.contract.restore import RELEASE_COMMAND
 from automq_broker.contract.tables import (
     ANY_NAMESPACE,
     DEFAULT_NAMESPACE,
+    ERASURE_DEADLINE_MS,
+    ERASURE_DEADLINE_MS_DEFAULT,
+    ERASURE_REQUESTED_MS,
     HOLD,
     NAMESPACE,
     PartitionOffsets,
@@ -30,7 +33,17 @@ def job_of(cluster_id: str, topic: Topic, topic_id: str, namespaces: Sequence[st
             f"the worker may not write to the namespace {config.namespace}; set {NAMESPACE} to one of "
             f"{', '.join(namespaces)}, or add it to the worker's namespaces"
         )
-    return Job(cluster_id=cluster_id, topic=topic.name, topic_id=topic_id, partitions=len(topic.leaders), config=config)
+    loses_tombstones = config.is_upsert and "compact" in (topic.configs.get("cleanup.policy") or "")
+    return Job(
+        cluster_id=cluster_id,
+        topic=topic.name,
+        topic_id=topic_id,
+        partitions=len(topic.leaders),
+        config=config,
+        tombstone_retention_ms=int(topic.configs.get("delete.retention.ms") or 0) if loses_tombstones else None,
+        erasure_deadline_ms=int(topic.configs.get(ERASURE_DEADLINE_MS) or ERASURE_DEADLINE_MS_DEFAULT),
+        erasure_requested_ms=int(topic.configs.get(ERASURE_REQUESTED_MS) or 0),
+    )
 
 
 @dataclass(slots=True, kw_only=True)

@@ -7,14 +7,15 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, Protocol
 
 from automq_broker.concurrency.backoff import Backoff
-from automq_broker.contract.tables import State
+from automq_broker.contract.tables import ERASURE_CHECKS, State
 from automq_broker.contract.terminal import shell_command
-from automq_broker.tables import TableVersion
+from automq_broker.tables import CaughtUp, TableVersion
 from automq_broker.tables.errors import HaltedError, UnavailableError, UnfitSchemaError
 from automq_broker.tables.worker.cluster import Cluster, Offsets
 from automq_broker.tables.worker.messages import Job, Progress
 from automq_broker.tables.worker.quarantine import Quarantine, Stretch, stretch_of
 from automq_broker.tables.worker.reader import Batch, next_offsets
+from automq_broker.tables.worker.tombstones import TombstoneWatch, missed_tombstone
 
 log = logging.getLogger("automq.tables")
 
@@ -40,11 +41,13 @@ class Writer(Protocol):
     @property
     def last_commit_ms(self) -> int | None: ...
     @property
+    def caught_up(self) -> CaughtUp | None: ...
+    @property
     def location(self) -> str: ...
     def append(self, rows: Any, /) -> None: ...
-    def commit(self, offsets: Mapping[int, int], /) -> bool: ...
+    def commit(self, offsets: Mapping[int, int], caught_up: CaughtUp | None, /) -> bool: ...
     def count_bad_rows(self) -> int | None: ...
-    def upkeep(self) -> bool: ...
+    def upkeep(self, erasure_requested_ms: int, /) -> bool: ...
     def close(self) -> None: ...
 
 
@@ -73,6 +76,10 @@ class Dependencies:
     new_converter: Callable[[Job, TableVersion], Converter]
     quarantine: Quarantine
     now: Callable[[], float]
+    """A monotonic clock, in seconds."""
+
+    now_ms: Callable[[], int]
+    """The time since the epoch."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -82,6 +89,9 @@ class _Session:
     writer: Writer
     reader: Reader
     converter: Converter
+    tombstones: TombstoneWatch | None
+    """None for an append table."""
+
     committed: Offsets
     offsets: Offsets
     """The position after the rows that have been appended."""
@@ -118,6 +128,15 @@ class TableTask:
         """A partition that has delivered nothing since its last error."""
         self.progress = Progress(job=job)
 
+    def follow(self, job: Job | None) -> bool:
+        """Return whether the task can continue with this job. An erasure needs no new task, which would delay deletions."""
+        if job is None or replace(job, erasure_requested_ms=self._job.erasure_requested_ms) != self._job:
+            return False
+        if job != self._job and self._session is not None:
+            self._session.upkeep_due = self._uses.now()
+        self._job = job
+        return True
+
     def step(self) -> float:
         """Process at most one batch or commit, and return the seconds to wait before the next step."""
         try:
@@ -141,7 +160,7 @@ class TableTask:
         """Try once to commit the buffered rows, and close the table."""
         session = self._session
         try:
-            if session is not None and session.offsets != session.committed:
+            if session is not None and (session.offsets != session.committed or _renews_caught_up(session)):
                 self._commit(session)
         except (HaltedError, UnavailableError) as error:
             log.warning("buffered rows were not committed and will be read again", extra=self._details(str(error)))
@@ -165,6 +184,9 @@ class TableTask:
             offsets = self._first_offsets(writer.position)
             self._uses.quarantine.version = writer.version
             converter = self._uses.new_converter(job, writer.version)
+            tombstones = None
+            if job.config.is_upsert:
+                tombstones = TombstoneWatch(job, self._uses.cluster, self._uses.now_ms, writer.caught_up)
             reader = self._uses.open_reader(job, offsets)
         except BaseException:
             writer.close()
@@ -174,10 +196,12 @@ class TableTask:
             writer=writer,
             reader=reader,
             converter=converter,
+            tombstones=tombstones,
             committed=dict(offsets),
             offsets=offsets,
             checked_at=self._uses.now(),
             behind=set(offsets),
+            upkeep_due=self._next_erasure_check(),
         )
 
     def _first_offsets(self, position: Mapping[int, int]) -> Offsets:
@@ -211,7 +235,7 @@ class TableTask:
         if session.upkeep_due <= self._uses.now() < next_commit - _UPKEEP_MARGIN_S:
             self._upkeep(session)
         if not session.work:
-            session.work.append(session.reader.read())
+            session.work.append(self._read(session))
         batch = session.work[0]
         if len(batch.records) > 1 and (parts := self._parts(batch.records)) is not None:
             session.work.popleft()
@@ -233,6 +257,16 @@ class TableTask:
             self._unreadable = batch.failed_partition
             self.finish()
             raise UnavailableError(batch.error)
+
+    def _read(self, session: _Session) -> Batch:
+        if session.tombstones is None:
+            return session.reader.read()
+        session.tombstones.advance(session.offsets)
+        batch = session.reader.read()
+        if (missed := session.tombstones.missed(batch, session.offsets)) is not None:
+            self._blocker = missed
+            raise missed_tombstone(self._job.topic, *missed)
+        return batch
 
     def _parts(self, records: Sequence[Any]) -> list[Sequence[Any]] | None:
         """Return the parts in which the records must be written, or None if they can be written together."""
@@ -317,7 +351,10 @@ class TableTask:
         if has_progress:
             self._check_topic()
         session.must_commit = True
-        is_committed = session.writer.commit(session.offsets if has_progress else {})
+        watch = session.tombstones if has_progress or _renews_caught_up(session) else None
+        is_committed = session.writer.commit(
+            session.offsets if has_progress else {}, watch.caught_up if watch else None
+        )
         session.must_commit = False
         if not is_committed:
             log.warning("the table's position was changed by another writer", extra=self._details())
@@ -350,12 +387,16 @@ class TableTask:
             )
 
     def _upkeep(self, session: _Session) -> None:
-        session.upkeep_due = float("inf")
+        session.upkeep_due = self._next_erasure_check()
         try:
-            if session.writer.upkeep():
+            if session.writer.upkeep(self._job.erasure_requested_ms):
                 session.upkeep_due = self._uses.now() + _UPKEEP_PAUSE_S
         except UnavailableError as error:
             log.warning("table upkeep failed and will be tried again", extra=self._details(str(error)))
+
+    def _next_erasure_check(self) -> float:
+        pause_s = self._job.erasure_deadline_ms / 1000 / ERASURE_CHECKS if self._job.config.is_upsert else float("inf")
+        return self._uses.now() + pause_s
 
     def _note(self, writer: Writer) -> None:
         self.progress = replace(
@@ -374,3 +415,7 @@ class TableTask:
 
     def _details(self, reason: str = "") -> dict[str, Any]:
         return {"topic": self._job.topic, "table": self._job.table, "reason": reason or None}
+
+
+def _renews_caught_up(session: _Session) -> bool:
+    return session.tombstones is not None and session.tombstones.is_worth_storing(session.writer.caught_up)

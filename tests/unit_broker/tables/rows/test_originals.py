@@ -66,6 +66,10 @@ def test_a_rounded_number_is_kept_in_any_table_and_also_if_it_is_undeclared(topi
     assert_kept(topic, topic.register({"properties": {"a": NUMBER}}, "JSON"), [b'{"a":1.5,"b":1.5}'], rounded)
 
 
+def test_a_long_string_of_digits_is_no_number(topic):
+    assert_kept(topic, topic.register({"type": "string"}, "JSON"), [b'"%b"' % (b"1" * 500_000)], [])
+
+
 def test_numbers_of_every_length(topic):
     rng, prefix = random.Random(0), topic.register(NUMBER, "JSON")
     texts = [

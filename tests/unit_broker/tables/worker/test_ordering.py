@@ -67,6 +67,20 @@ def test_a_record_waits_for_an_earlier_one_that_the_producer_is_still_sending():
     assert [len(batch.records) for batch in topic.run(IDLE_WAIT_S) if batch.records] == [2]
 
 
+def test_a_record_does_not_wait_forever_for_busy_partitions_with_older_timestamps():
+    def read():
+        topic.now += 0.25
+        if not sent:
+            sent.append(Message(partition=0, offset=0, value=b"v", timestamp=(1, 10**15)))
+            return Batch(sent[:], {0: 1})
+        sent.append(Message(partition=1, offset=len(sent) - 1, value=b"v", timestamp=(1, len(sent))))
+        return Batch(sent[-1:], {1: len(sent) - 2})  # the end was reached just before this record
+
+    topic, sent = Topic({0: [], 1: []}), []
+    topic.read = read
+    assert 0 in {each.partition() for batch in topic.run(2 * IDLE_WAIT_S) for each in batch.records}
+
+
 @pytest.mark.parametrize(
     "timestamp", [lambda _: 5, lambda _: -1, lambda at: 1000 - at], ids=["equal", "none", "falling"]
 )

@@ -5,7 +5,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from automq_broker.contract.tables import TableConfig
-from automq_broker.tables import TableVersion
+from automq_broker.tables import CaughtUp, TableVersion
 from automq_broker.tables.errors import HaltedError, UnavailableError
 from automq_broker.tables.worker.messages import Job
 from automq_broker.tables.worker.quarantine import Quarantine, RecordCopy
@@ -44,6 +44,7 @@ class World:
     topic_id: str | None = "first"
     rows: list = field(default_factory=list)
     position: dict = field(default_factory=dict)
+    caught_up: CaughtUp | None = None
     commits: int = 0
     now: float = 0.0
     reads: int = 0
@@ -55,6 +56,8 @@ class World:
     """Values whose schema the table refuses."""
     probe_command: tuple = ()
     upkeep_runs_left: int = 0
+    upkeep_runs: list = field(default_factory=list)
+    """The time of each run, and the erasure that it was told of."""
 
     def task(self, job=JOB):
         uses = Dependencies(
@@ -64,6 +67,7 @@ class World:
             new_converter=lambda job, _: Converter(self, job.config.keeps_bad_records),
             quarantine=Quarantine(job, None, self.notes / "note", self.probe_command),
             now=lambda: self.now,
+            now_ms=lambda: int(self.now * 1000),
         )
         return TableTask(job, uses)
 
@@ -154,6 +158,10 @@ class Writer:
     def is_full(self):
         return len(self._buffer) >= self._world.full_at
 
+    @property
+    def caught_up(self):
+        return self._world.caught_up
+
     def count_bad_rows(self):
         return 0
 
@@ -164,7 +172,7 @@ class Writer:
             raise HaltedError("the field does not fit")
         self._buffer += rows
 
-    def commit(self, offsets):
+    def commit(self, offsets, caught_up):
         world, intended = self._world, self.position | offsets
         assert self._unanswered in (None, intended), "a commit was repeated with other offsets"
         was_sent, self._unanswered = self._unanswered is not None, intended
@@ -172,14 +180,16 @@ class Writer:
         if world.position == self.position != intended:
             world.rows, world.position, world.commits = world.rows + self._buffer, intended, world.commits + 1
             was_sent = True
+        world.caught_up = caught_up or world.caught_up
         world.fail_if_down("response")
         is_committed = world.position == intended and (was_sent or not self._buffer)
         self.position, self._buffer, self._unanswered = dict(world.position), [], None
         return is_committed
 
-    def upkeep(self):
+    def upkeep(self, erasure_requested_ms):
         assert self._unanswered is None, "upkeep ran before the last commit had an outcome"
         world = self._world
+        world.upkeep_runs.append((world.now, erasure_requested_ms))
         if world.upkeep_runs_left:
             world.upkeep_runs_left -= 1
             world.now += 2
