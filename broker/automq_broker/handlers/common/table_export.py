@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 
 from automq_broker.contract import tables
-from automq_broker.handlers.authorization import Operation, topic_named
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.security.acls import Kind, Operation, Resource
 from automq_broker.wire.codes import ErrorCode
 
 
@@ -18,7 +18,7 @@ def check_may_export(topic: str, before: Mapping[str, str], after: Mapping[str, 
     is_redirected = any(
         before.get(key, "").strip() != after.get(key, "").strip() for key in (tables.NAMESPACE, tables.NAME)
     )
-    if (is_switched_on or is_redirected) and not context.allows(Operation.READ, topic_named(topic)):
+    if (is_switched_on or is_redirected) and not context.allows(Operation.READ, Resource(Kind.TOPIC, topic)):
         raise ClientFault(
             ErrorCode.TOPIC_AUTHORIZATION_FAILED,
             "Switching a table on, or changing its namespace or name, needs Read on the topic.",
