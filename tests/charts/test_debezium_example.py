@@ -1,5 +1,6 @@
 """The manifests of examples/debezium are valid, and mount what the worker's files read."""
 
+import json
 import re
 
 import kubernetes_validate
@@ -24,6 +25,10 @@ def test_the_pod_mounts_the_users_secret_and_the_folders_that_the_files_name():
     assert set(re.findall(r"/etc/\w+|/tmp", text)) == set(mounted)
     (user,) = resources(ROOT / "docs" / "develop" / "connect.md")
     assert mounted["/etc/kafka"]["secret"]["secretName"] == user["metadata"]["name"]
+
+
+def test_the_connector_reports_a_truncate():
+    assert json.loads((EXAMPLE / "shop.json").read_text())["skipped.operations"] == "none"
 
 
 def test_the_converters_keep_nulls():
