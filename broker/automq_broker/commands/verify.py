@@ -53,7 +53,7 @@ Examples:
 @_refusals_are_no_verdict()
 @settings_options
 def command(settings: Settings, is_deep: bool, as_json: bool) -> None:
-    """Check that the bucket and the metadata are consistent, in a cluster or a backup target.
+    """Check that a cluster's bucket or a backup target is consistent.
 
     Checks that every object exists and is intact, and that the ranges of each stream are contiguous. The command is
     read-only and works while brokers run: objects that they may still commit or delete are not errors. Unreferenced

@@ -11,6 +11,7 @@ from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.serde.head import build_backup_marker
+from automq_broker.metadata.tables import Stream
 from automq_broker.objects.keys import DATA_PREFIX, HEAD_KEY, data_key
 from automq_broker.offline.damage import Loss
 from automq_broker.offline.restore.run import DamagedPoint
@@ -208,3 +209,21 @@ def test_verify_reads_a_target_and_names_the_offsets_of_each_backup():
     assert Loss(topic="secrets", partition=0, first_offset=1, last_offset=1) in report.losses[4]
     flip(source, POINT_KEY, -1)
     assert [each.subject for each in verified(source).findings] == [POINT_KEY]
+
+
+def test_verify_walks_the_ranges_equally_often_however_many_objects_are_damaged(monkeypatch):
+    source, target, walks = MemoryStore(), MemoryStore(), []
+    for key, data in history(0)[0].items():
+        source.plant(key, data)
+    run_virtual(restoring(source, target))
+    row = Stream.row
+    monkeypatch.setattr(Stream, "row", lambda stream: walks.append(stream) or row(stream))
+    counts = []
+    for keys in (target.keys(DATA_PREFIX)[:1], target.keys(DATA_PREFIX)[1:]):
+        for key in keys:
+            flip(target, key, 0)
+        walks.clear()
+        losses = verified(target).losses[None]
+        counts.append(len(walks))
+    assert counts[0] == counts[1]
+    assert [(each.topic, each.first_offset) for each in losses] == [("t", 0)]
