@@ -27,7 +27,7 @@ EXIT_RESTORED_WITH_LOSS: Final = 4
 
 
 class Hold(StrEnum):
-    """Work that a restored cluster does not do until a user releases it. A rescue sets only RETENTION."""
+    """Work that a recovered cluster does not do until a user releases it."""
 
     RETENTION = "retention"
     """Retention, the log cleaner, the trash's purges and the expiry of group offsets."""
