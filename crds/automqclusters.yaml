@@ -546,8 +546,7 @@ spec:
                   s3:
                     type: object
                     description: A bucket for the relays' objects, which they access with the brokers' credentials. If unset,
-                      the data bucket is used. Set it if that bucket is versioned, because it would keep a copy of all relayed
-                      bytes.
+                      the data bucket is used. Set it if that bucket is versioned, because relays then send all bytes directly.
                     properties:
                       bucket:
                         type: string
@@ -3845,8 +3844,7 @@ spec:
                   s3:
                     type: object
                     description: A bucket for the relays' objects, which they access with the brokers' credentials. If unset,
-                      the data bucket is used. Set it if that bucket is versioned, because it would keep a copy of all relayed
-                      bytes.
+                      the data bucket is used. Set it if that bucket is versioned, because relays then send all bytes directly.
                     properties:
                       bucket:
                         type: string

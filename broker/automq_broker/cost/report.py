@@ -199,7 +199,7 @@ def _notes(load: Workload, prices: Prices, usage: Usage | None, bills: Sequence[
             "bills assume that the same bytes cross, including the relayed ones."
         )
         yield from relay.notes(load, usage.brokers, prices)
-        yield from zones.relay_notes(usage.zone_traffic, prices)
+        yield from zones.relay_notes(usage.zone_traffic)
     elif load.zones.value > 1:
         yield "Traffic between zones is an estimate for clients that are spread evenly over the zones."
     producers, _ = line_items.clients(load.ignoring_zones(), prices)

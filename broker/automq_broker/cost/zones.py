@@ -9,7 +9,6 @@ from automq_broker.contract.zones import ZONE_HINT_KEY, ZONE_MAP_CONFIG
 from automq_broker.cost.prices import Prices
 from automq_broker.cost.workload import GB, MONTH, Workload
 
-_DAY_S: Final = 86_400
 _LIBRDKAFKA: Final = (
     "linger.ms=100, or with enable.idempotence=true 250 for each partition on one broker and at least 1000",
     "max.partition.fetch.bytes=8388608",
@@ -53,14 +52,12 @@ def client_costs(traffic: ZoneTraffic, load: Workload, prices: Prices) -> tuple[
     return tuple(sorted(found, key=lambda each: -each.per_month))
 
 
-def relay_notes(traffic: ZoneTraffic, prices: Prices) -> Iterator[str]:
-    """Yield a warning if the relays' bucket is versioned, with the cost of the versions."""
+def relay_notes(traffic: ZoneTraffic) -> Iterator[str]:
+    """Yield a warning if the relays' bucket is versioned."""
     if traffic.is_relay_bucket_versioned:
-        per_month = (traffic.produced.relayed + traffic.consumed.relayed) * _DAY_S / GB * prices.storage_price.value
         yield (
-            "The relays' bucket is versioned, so it keeps every relayed byte. Each day for which it keeps old versions "
-            f"adds up to ${per_month:,.2f} a month to these bills. Set {BUCKET_SETTING} (relay.s3 on Kubernetes) to a "
-            "bucket without versioning."
+            "The relays' bucket is versioned, so they do not use it, and their bytes cross zones directly. "
+            f"Set {BUCKET_SETTING} (relay.s3 on Kubernetes) to a bucket without versioning."
         )
 
 

@@ -1,6 +1,9 @@
 """Runs a relay's bucket requests, and deletes its objects and those that a killed relay left behind.
 
 No request is retried: after any failure the core sends the bytes on the link, which is faster than a retry.
+
+SAFETY: a versioned bucket would keep the clients' bytes after their deletion, also after an erasure. So the first PUT is
+a test without such bytes, and while the bucket keeps versions, every PUT fails without a request.
 """
 
 import asyncio
@@ -25,6 +28,7 @@ _FAILURES: Final = (BucketUnavailable, BucketDenied, NotFound, Corrupt)
 _OPERATIONS: Final = ("put", "get", "delete", "list")
 _DELETE_INTERVAL_S: Final = 4.0
 _DELETE_PAGE: Final = 1000
+_VERSIONING_TEST_INTERVAL_S: Final = 60.0
 _SWEEP_INTERVAL_S: Final = 300.0
 _SWEEP_DELAY_S: Final = 2.0
 """The wait before a sweep lists the bucket, so that a PUT which was in flight during a crash or failure has ended."""
@@ -50,6 +54,11 @@ class BucketObjects:
         self._failures = RateLimitedLog(log, "a bucket request failed")
         self.is_versioned = False
         """Whether the bucket kept a version of the last object."""
+        self._may_store = not isinstance(bucket, VersionedBucket)
+        """Whether the bucket is known to keep no versions."""
+        self._next_test_at = 0.0
+        self._not_put: set[str] = set()
+        """Keys for which no request was sent. Deleting one would leave a delete marker."""
         self.requests = Counter({(op, result): 0 for op in _OPERATIONS for result in ("ok", "error")})
         self.durations = {op: Histogram() for op in _OPERATIONS}
 
@@ -57,12 +66,12 @@ class BucketObjects:
         """See Objects.put."""
 
         async def run() -> None:
-            is_stored = await self._request("put", self._bucket.put(key, segments)) is not None
-            if is_stored:
-                self._follow_versioning()
-            else:
-                self.request_sweep()  # the store may still complete the PUT after the object's deletion
-            done(is_stored)
+            if not self._may_store:
+                if asyncio.get_running_loop().time() >= self._next_test_at:
+                    await self._put(key, [b"?"])
+                else:
+                    self._not_put.add(key)
+            done(self._may_store and await self._put(key, segments))
 
         task = self._spawn(run())
         self._puts.add(task)
@@ -78,7 +87,10 @@ class BucketObjects:
 
     def delete(self, key: str) -> None:
         """See Objects.delete."""
-        self._unneeded.append(key)
+        if key in self._not_put:
+            self._not_put.remove(key)
+        else:
+            self._unneeded.append(key)
 
     def request_sweep(self) -> None:
         """Look for abandoned objects soon."""
@@ -106,15 +118,24 @@ class BucketObjects:
             await asyncio.wait(self._puts)
         await self._delete_unneeded()
 
+    async def _put(self, key: str, segments: Sequence[Buffer]) -> bool:
+        is_stored = await self._request("put", self._bucket.put(key, segments)) is not None
+        if is_stored:
+            self._follow_versioning()
+        else:
+            self.request_sweep()  # the store may still complete the PUT after the object's deletion
+        return is_stored
+
     def _follow_versioning(self) -> None:
         is_versioned = isinstance(self._bucket, VersionedBucket) and self._bucket.keeps_versions
         if is_versioned and not self.is_versioned:
             log.warning(
-                "the bucket is versioned, so every relayed byte is billed as storage until a lifecycle rule expires it; "
+                "the bucket is versioned, so the relay sends all bytes directly, and transfer between zones is billed; "
                 "set %s to a bucket without versioning",
                 BUCKET_SETTING,
             )
-        self.is_versioned = is_versioned
+        self.is_versioned, self._may_store = is_versioned, not is_versioned
+        self._next_test_at = asyncio.get_running_loop().time() + _VERSIONING_TEST_INTERVAL_S
 
     async def _sweep(self) -> None:
         """Delete every relay object that exists now, once its lifetime has passed. This needs no synchronised clocks."""

@@ -48,5 +48,5 @@ class Relay(Part):
     s3: Bucket | None = None
     """A bucket for the relays' objects, which they access with the brokers' credentials. If unset, the data bucket is used.
 
-    Set it if that bucket is versioned, because it would keep a copy of all relayed bytes.
+    Set it if that bucket is versioned, because relays then send all bytes directly.
     """

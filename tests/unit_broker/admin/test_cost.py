@@ -181,14 +181,14 @@ def test_a_limited_client_is_named_with_its_setting_and_pays_only_while_it_goes_
     run_virtual(scenario())
 
 
-def test_a_versioned_relay_bucket_is_priced():
+def test_a_versioned_relay_bucket_is_reported():
     async def scenario():
         broker = Broker("zone0")
         broker.receive(10**9, "zone1", is_relayed=True)
         await asyncio.sleep(10)
         assert not any("versioned" in note for note in (await report(broker)).notes)
         broker.zones.is_relay_bucket_versioned = True
-        assert any("versioned" in note and "$198.72" in note for note in (await report(broker)).notes)
+        assert any("versioned" in note and "automq.relay.bucket" in note for note in (await report(broker)).notes)
 
     run_virtual(scenario())
 

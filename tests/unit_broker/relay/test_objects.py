@@ -40,17 +40,59 @@ def test_a_sweep_deletes_abandoned_objects_but_none_that_may_still_be_read():
     run_virtual(run())
 
 
-def test_a_versioned_bucket_is_logged_once(caplog):
+class Versioned(MemoryBucket):
+    keeps_versions = True
+
+    def __init__(self):
+        super().__init__()
+        self.kept, self.delete_markers = [], 0
+
+    async def put(self, key, segments):
+        if self.keeps_versions:
+            self.kept.append(b"".join(segments))
+        return await super().put(key, segments)
+
+    async def delete_many(self, keys):
+        self.delete_markers += len(keys)
+        await super().delete_many(keys)
+
+
+async def relay_for(objects, seconds):
+    """Offer one object a second, and return whether each was stored."""
+    outcomes = []
+    for number in range(seconds):
+        objects.put(key := f"{LIVE}{number}", [b"records"], outcomes.append)
+        await asyncio.sleep(1)
+        objects.delete(key)
+    await objects.finish()
+    return outcomes
+
+
+def test_a_versioned_bucket_gets_no_client_bytes_until_its_versioning_is_suspended(caplog):
     async def run():
-        bucket = MemoryBucket()
+        bucket = Versioned()
         objects = BucketObjects(bucket, 1.5, asyncio.create_task)
-        for bucket.keeps_versions in (False, True, True):
-            objects.put(LIVE, [b"x"], lambda _: None)
-            await asyncio.sleep(1)
-            assert objects.is_versioned == bucket.keeps_versions
+        assert not any(await relay_for(objects, 100))
+        assert (bucket.kept, bucket.delete_markers, objects.is_versioned) == ([b"?", b"?"], 2, True)
+        bucket.keeps_versions = False
+        assert (await relay_for(objects, 61))[-1]
+        assert not objects.is_versioned
 
     run_virtual(run())
     assert sum("versioned" in each.getMessage() for each in caplog.records) == 1
+
+
+def test_versioning_that_is_enabled_later_keeps_only_the_object_that_shows_it():
+    async def run():
+        bucket = Versioned()
+        bucket.keeps_versions = False
+        objects = BucketObjects(bucket, 1.5, asyncio.create_task)
+        assert all(await relay_for(objects, 3))
+        bucket.keeps_versions = True
+        await relay_for(objects, 10)
+        assert bucket.kept == [b"records"]
+
+    run_virtual(run())
 
 
 def test_objects_whose_deletion_failed_are_deleted_after_the_outage():
