@@ -78,7 +78,7 @@ def _reconcile_inputs(obj: Object) -> tuple[object, ...]:
         metadata.get("generation"),
         "deletionTimestamp" in metadata,
         names.cluster_named_by(obj),
-        (metadata.get("annotations") or {}).get(names.NEW_PASSWORD),
+        *map((metadata.get("annotations") or {}).get, names.PASSWORD_REQUESTS),
         status.get("clusterId"),
         status.get("listeners"),
         status.get("restore", {}).get("holds"),

@@ -83,6 +83,40 @@ def test_leaked_password_is_revoked_at_once(kafka: Users) -> None:
     assert (kafka.logs_in("app", "leaked"), kafka.logs_in("app", "fresh")) == (False, True)
 
 
+def annotate(kafka: Users, key: str, value: str) -> None:
+    resource = kafka.resource("app")
+    annotations = (resource["metadata"].get("annotations") or {}) | {key: value}
+    kafka.world.api.put(resource | {"metadata": resource["metadata"] | {"annotations": annotations}})
+    for _ in range(2):
+        kafka.reconcile()
+
+
+def test_a_revocation_ends_all_earlier_passwords_and_leaves_later_rotations_their_overlap(kafka: Users) -> None:
+    kafka.apply("app")
+    kafka.reconcile()
+    passwords = [kafka.secret("app")["password"]]
+    for key, value, expected in (
+        (names.NEW_PASSWORD, "1", [True, True]),
+        (names.REVOKE_PASSWORD, "1", [False, False, True]),
+        (names.NEW_PASSWORD, "2", [False, False, True, True]),
+    ):
+        annotate(kafka, key, value)
+        passwords.append(kafka.secret("app")["password"])
+        assert [kafka.logs_in("app", each) for each in passwords] == expected
+
+
+@pytest.mark.parametrize("seconds_later", [0, 120])
+def test_a_revocation_ends_a_supplied_password_that_was_replaced(kafka: Users, seconds_later: int) -> None:
+    kafka.put("mine", password="leaked")
+    kafka.apply("app", authentication={"passwordSecret": {"name": "mine"}})
+    kafka.reconcile()
+    kafka.put("mine", password="fresh")
+    kafka.world.api.now += seconds_later
+    kafka.reconcile()
+    annotate(kafka, names.REVOKE_PASSWORD, "1")
+    assert (kafka.logs_in("app", "leaked"), kafka.logs_in("app", "fresh")) == (False, True)
+
+
 def test_a_password_from_a_file_that_powershell_wrote_is_the_one_that_was_typed(kafka: Users) -> None:
     kafka.put("mine", "utf-16", password="open sesame\r\n")
     kafka.apply("app", authentication={"passwordSecret": {"name": "mine"}})

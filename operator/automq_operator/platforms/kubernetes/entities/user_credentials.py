@@ -47,7 +47,8 @@ def passwords_after(secret: Object | None, password: str, now: float, overlap_s:
     if previous == password:
         noted = text_of(secret, REPLACED_AT)
         previous, replaced_at = text_of(secret, PREVIOUS_PASSWORD), int(noted) if _SECONDS.fullmatch(noted) else 0
-    return Passwords(password, previous, replaced_at) if now < replaced_at + overlap_s else Passwords(password)
+    is_valid = overlap_s > 0 and now < replaced_at + overlap_s  # the clock may be behind the one that noted the time
+    return Passwords(password, previous, replaced_at) if is_valid else Passwords(password)
 
 
 def kept_certificate(secret: Object | None, authority: Authority, now: float) -> KeyPair | None:

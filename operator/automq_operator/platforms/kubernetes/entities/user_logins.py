@@ -33,6 +33,7 @@ from automq_operator.platforms.kubernetes.entities.user_secrets import (
     NotOursError,
     UserSecrets,
     is_renewal_requested,
+    is_revocation_requested,
     text_of,
 )
 from automq_operator.spec import AutoMQClusterSpec, AutoMQUserSpec, Listener
@@ -181,11 +182,13 @@ class Logins:
         If the Secret cannot be written, its password stays valid, because ACL changes must still apply.
         """
         how, listener = user.spec.authentication, _listener(cluster, user.spec, self._served)
-        kept = passwords_after(secret, text_of(secret, PASSWORD), self._now(), how.previous_password_seconds)
+        is_revoked = is_revocation_requested(resource, secret)
+        overlap_s = 0 if is_revoked else how.previous_password_seconds
+        kept = passwords_after(secret, text_of(secret, PASSWORD), self._now(), overlap_s)
         if (given := how.password_secret) is None:
             password = self._secrets.made(resource, secret)
         else:
-            is_fresh = not self._entities.has_current_status(resource)
+            is_fresh = is_revoked or not self._entities.has_current_status(resource)
             password = await self._secrets.given(resource, given.name, given.key, is_fresh=is_fresh)
             if not password:
                 why = f"waiting for Secret {given.name} with a password in its key {given.key}"
@@ -194,7 +197,7 @@ class Logins:
                 return ReadyCondition(False, "SecretMissing", why), kept
         if listener is None:
             return _no_listener(cluster, user.spec), kept if given is None else Passwords(password)
-        passwords = passwords_after(secret, password, self._now(), how.previous_password_seconds)
+        passwords = passwords_after(secret, password, self._now(), overlap_s)
         connection = await self._connection(cluster, listener, how.type, secret)
         texts = with_password(connection, _mechanism(listener, how.type), user.about, passwords)
         # ORDER: the Secret is written first, so that a password that the cluster knows is never lost.

@@ -92,7 +92,7 @@ class UserSecrets:
         if new is not None and _annotations(new).get(names.COPIED_FROM) == source:
             return
         login_data = {key: each for key, each in (old.get("data") or {}).items() if key in OPTIONAL_KEYS}
-        noted = {names.COPIED_FROM: source, names.NEW_PASSWORD: _requested(old)}
+        noted = {names.COPIED_FROM: source} | {key: _annotations(old).get(key, "") for key in names.PASSWORD_REQUESTS}
         if new is None:
             await self._create(
                 resource, name, {"labels": _labels(resource), "annotations": noted}, old.get("data") or {}
@@ -128,10 +128,9 @@ class UserSecrets:
         secret = await self.read(_namespace(resource), name)
         self._check(secret, resource, name)
         data = {key: base64.b64encode(text.encode()).decode() for key, text in texts.items()}
-        requested = _requested(resource)
         before: Object = {"labels": _labels(resource)} if secret is None else secret["metadata"]
         metadata = _with_template(before, template or SecretTemplate())
-        metadata["annotations"] |= {names.NEW_PASSWORD: requested} if requested else {}
+        metadata["annotations"] |= _requests(resource)
         if secret is None:
             await self._create(resource, name, metadata, data)
             return
@@ -177,11 +176,19 @@ def text_of(secret: Object | None, key: str) -> str:
 
 
 def is_renewal_requested(resource: Object, secret: Object | None) -> bool:
-    """Whether the new-password annotation differs from the value that the Secret was made for.
+    """Whether an annotation asks for a new password or certificate."""
+    return bool(_open_requests(resource, secret))
 
-    Removing it requests nothing.
-    """
-    return _requested(resource) not in ("", _requested(secret or resource))
+
+def is_revocation_requested(resource: Object, secret: Object | None) -> bool:
+    """Whether an annotation asks that replaced passwords stop working at once."""
+    return names.REVOKE_PASSWORD in _open_requests(resource, secret)
+
+
+def _open_requests(resource: Object, secret: Object | None) -> set[str]:
+    """Return the annotations that differ from the values that the Secret was made for. Removing one requests nothing."""
+    done = _requests(secret or resource)
+    return {key for key, value in _requests(resource).items() if value != done.get(key)}
 
 
 def _with_template(metadata: Object, template: SecretTemplate) -> dict[str, dict[str, str]]:
@@ -206,8 +213,8 @@ def _namespace(obj: Object) -> str:
     return str(obj["metadata"]["namespace"])
 
 
-def _requested(obj: Object) -> str:
-    return _annotations(obj).get(names.NEW_PASSWORD, "")
+def _requests(obj: Object) -> dict[str, str]:
+    return {key: value for key in names.PASSWORD_REQUESTS if (value := _annotations(obj).get(key))}
 
 
 def _annotations(obj: Object) -> dict[str, str]:
