@@ -15,6 +15,7 @@ from automq_broker.wire.apis.k21_delete_records import DeleteRecordsPartition, D
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import Record, encode_batch
 from clients.differential.world import BASE_TIME_MS, World, batch
+from confluent_kafka import Producer
 
 Fault = tuple[str, Callable[[Any], Any], ErrorCode]
 """A request's name, the row of its response that fails, and the error."""
@@ -63,6 +64,25 @@ def group(world: World, topic: str) -> str:
     name = world.group()
     ask(world, "reset-offsets", group=name, topic=topic, offsets=[(0, 4), (1, 10)])
     return name
+
+
+def test_a_search_shows_only_committed_records(world: World) -> None:
+    topic = world.topic()
+    producer = Producer({"bootstrap.servers": f"{world.host}:{world.port}", "transactional.id": world.name()})
+    producer.init_transactions(30)
+    for end in (producer.commit_transaction, producer.abort_transaction, producer.commit_transaction, None):
+        producer.begin_transaction()
+        producer.produce(topic, b"v", partition=0)
+        assert producer.flush(30) == 0
+        world.append(topic, batch(1))
+        if end is not None:
+            end(30)
+    (row,) = ask(world, "partitions", topic=topic, is_stable=True)["partitions"]
+    assert (row["end"], row["held_back"]) == (9, 2)
+    for start, committed in ((0, [0, 1, 4, 6, 7]), (3, [4, 6, 7]), (6, [6, 7])):
+        step = ask(world, "records", topic=topic, ranges=[(0, start, row["end"])])
+        assert ([each["offset"] for each in step["records"]], step["ranges"]) == (committed, [])
+    producer.abort_transaction(30)
 
 
 def test_a_search_that_retention_overtook_goes_on_at_the_log_start_offset(world: World, topic: str) -> None:

@@ -84,7 +84,8 @@ class CallDispatcher:
         self._reader = reader
         self.has_subjects = reader is not None
         registry = external or reader
-        self._decoding = DecodingProcess(registry) if registry else None
+        is_shared = external is not None and access.shared is None  # users sign in, each with other rights
+        self._decoding = DecodingProcess(registry, is_shared=is_shared) if registry else None
         self._scans = asyncio.Semaphore(_SCANS_MAX)
 
     async def answer(self, name: str, body: bytes, visitor: Visitor) -> Json:

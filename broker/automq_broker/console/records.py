@@ -1,6 +1,7 @@
 """Searches a topic's records for the web console, reading a limited amount in each request.
 
-The browser keeps the positions, so a closed page leaves nothing running.
+The browser keeps the positions, so a closed page leaves nothing running. Like a consumer with read_committed, a search
+skips aborted records, and its ranges must end at the last stable offset.
 """
 
 import asyncio
@@ -21,6 +22,7 @@ from automq_broker.wire.codes import ErrorCode
 _FETCH_BYTES: Final = 1 << 20
 _PARTITION_BYTES_MIN: Final = 32 << 10
 _WAIT_MS: Final = 2_000
+_READ_COMMITTED: Final = 1
 
 _Ranges = dict[int, tuple[int, int]]
 Decoding = Callable[[Scan, int, memoryview, int, int], Awaitable[int]]
@@ -98,7 +100,9 @@ async def _fetch(client: Client, address: Address, topic: str, ranges: Mapping[i
         FetchPartition(partition=i, fetch_offset=start, partition_max_bytes=share) for i, (start, _) in ranges.items()
     ]
     topics = [FetchTopic(topic=topic, partitions=rows)]
-    request = FetchRequest(max_wait_ms=_WAIT_MS, min_bytes=1, max_bytes=_FETCH_BYTES, topics=topics)
+    request = FetchRequest(
+        max_wait_ms=_WAIT_MS, min_bytes=1, max_bytes=_FETCH_BYTES, isolation_level=_READ_COMMITTED, topics=topics
+    )
     return [row for each in checked(await client.send_request(request, address)).responses for row in each.partitions]
 
 
@@ -117,6 +121,7 @@ async def _scan(scan: Scan, row: Any, start: int, end: int, decoding: Decoding |
         return start  # the partition has just moved; the next step finds the new leader
     if not checked(row).records or scan.is_spent:
         return start
+    scan.aborted = [(each.first_offset, each.producer_id) for each in row.aborted_transactions or ()]
     if decoding is not None:
         return await decoding(scan, row.partition_index, memoryview(row.records), start, end)
     return await asyncio.to_thread(scan.read, row.partition_index, memoryview(row.records), start, end)

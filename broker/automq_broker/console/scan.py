@@ -83,6 +83,8 @@ class Scan:
         self._spent = _BudgetUsed()
         self.records: list[Json] = []
         self.notes: list[str] = []
+        self.aborted: list[tuple[int, int]] = []
+        """The first offset and producer id of each aborted transaction in the batches that `read` gets next."""
 
     @property
     def scanned(self) -> int:
@@ -116,6 +118,7 @@ class Scan:
 
     def read(self, partition: int, batches: memoryview, start: int, end: int, decode: Decode | None = None) -> int:
         """Scan the offsets from `start` up to but excluding `end`. Return the offset at which to continue."""
+        ahead, aborting = sorted(self.aborted, reverse=True), set[int]()
         while len(batches) >= BATCH_HEADER_BYTES and start < end and not self.is_spent:
             header = read_batch_header(batches)
             if not BATCH_HEADER_BYTES <= header.size_bytes <= len(batches):
@@ -123,8 +126,13 @@ class Scan:
             if header.base_offset >= end:
                 return end  # compaction removed the rest of the range
             batch, batches = batches[: header.size_bytes], batches[header.size_bytes :]
+            while ahead and ahead[-1][0] <= header.last_offset:
+                aborting.add(ahead.pop()[1])
+            if header.is_control:
+                aborting.discard(header.producer_id)
+            is_hidden = header.is_control or (header.is_transactional and header.producer_id in aborting)
             try:
-                stopped_at = None if header.is_control else self._read_batch(partition, batch, start, end, decode)
+                stopped_at = None if is_hidden else self._read_batch(partition, batch, start, end, decode)
             except ClientFault as fault:
                 offsets = f"{header.base_offset} to {header.last_offset}"
                 self.stop(f"offsets {offsets} of partition {partition} cannot be shown: {fault}")

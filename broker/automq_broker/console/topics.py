@@ -32,10 +32,12 @@ _SET, _DELETE = 0, 1
 class Partitions(TopicRequest):
     """A web console request to describe a topic's partitions.
 
-    With `time_ms`, the result includes each partition's first offset at or after that time.
+    With `time_ms`, the result includes each partition's first offset at or after that time. With `is_stable`, a
+    partition ends at its last stable offset, and `held_back` counts the offsets after it.
     """
 
     time_ms: Offset | None = None
+    is_stable: bool = False
 
 
 class AddPartitions(TopicRequest):
@@ -74,8 +76,11 @@ async def partitions(client: Client, request: Partitions) -> Json:
     metadata = await client.topic(request.topic)
     served = await leaders(metadata)
     starts = await list_offsets(client, served, EARLIEST)
-    ends = await list_offsets(client, {each: served[each] for each in starts}, LATEST)
-    timed = {} if request.time_ms is None else await list_offsets(client, served, request.time_ms)
+    answering, is_stable = {each: served[each] for each in starts}, request.is_stable
+    # ORDER: first, so that records which arrive between the two requests do not count as held back.
+    high_watermarks = await list_offsets(client, answering, LATEST)
+    ends = await list_offsets(client, answering, LATEST, is_stable=True) if is_stable else high_watermarks
+    timed = {} if request.time_ms is None else await list_offsets(client, served, request.time_ms, is_stable=is_stable)
 
     def described(row: Any) -> Json:
         key = TopicPartition(request.topic, row.partition_index)
@@ -85,7 +90,7 @@ async def partitions(client: Client, request: Partitions) -> Json:
             "start": starts.get(key),
             "end": ends.get(key),
             "at_time": ends.get(key) if timed.get(key) == -1 else timed.get(key),
-        }
+        } | ({"held_back": max(0, high_watermarks.get(key, 0) - ends[key])} if is_stable and key in ends else {})
 
     topic = metadata.topics[0]
     return {

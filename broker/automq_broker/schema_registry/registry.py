@@ -24,11 +24,12 @@ from automq_broker.kernel.errors import Retry
 _TIMEOUT_S: Final = 4.0
 _PAUSE_S: Final = 5.0
 _ANSWER_BYTES_MAX: Final = 4 << 20
+_CONTEXTS_MAX: Final = 8
 _REFERENCES_MAX: Final = 100
 _UNAVAILABLE: Final = (408, 429, 502, 503, 504)
 """HTTP statuses that mean the registry is unavailable. A 500 may concern a single schema and must not block the others."""
 _SCHEMA_NOT_FOUND: Final = 40403
-_CONTEXT: Final = re.compile(r":\.[^:]+:")
+_CONTEXT: Final = re.compile(r"^:\.[^:]+:")
 """Matches the start of a subject that is outside the default context, as in `:.east:orders-value`."""
 MALFORMED: Final = (ValueError, TypeError, LookupError, EOFError, ArithmeticError, RecursionError, MemoryError)
 """Exceptions that the libraries raise for a malformed schema or payload."""
@@ -134,6 +135,18 @@ class RegistryClient:
             except UnknownSchemaError as error:
                 raise (in_subject if in_subject.is_hidden else error) from None
 
+    def subjects_of(self, schema_id: int | UUID, subject: str) -> set[str]:
+        """Return the subjects that have a schema, without their context. `subject` selects the context of an id."""
+        if isinstance(schema_id, UUID):
+            ids = self._list(f"/schemas/guids/{schema_id}/ids")[:_CONTEXTS_MAX]
+            paths = [
+                _versions_path(each["id"], "" if each["context"] == "." else f":{each['context']}:") for each in ids
+            ]
+            versions = [version for path in paths for version in self._list(path)]
+        else:
+            versions = self._list(_versions_path(schema_id, subject)) or self._list(_versions_path(schema_id, ""))
+        return {_CONTEXT.sub("", each["subject"]) for each in versions}
+
     def latest_id(self, subject: str) -> int:
         """Return the id of the subject's latest schema."""
         return int(self._get(f"/subjects/{quote(subject, safe='')}/versions/latest")["id"])
@@ -204,6 +217,15 @@ class RegistryClient:
     def _get(self, path: str) -> dict[str, Any]:
         return _schema_of(*self._request(path), path)
 
+    def _list(self, path: str) -> list[Any]:
+        """Return the list at a path, which is empty if the registry does not have it or hides it."""
+        status, body = self._request(path)
+        if status in (http.client.NOT_FOUND, http.client.FORBIDDEN):
+            return []
+        if status != http.client.OK or not isinstance(found := _json_of(body), list):
+            raise RegistryError(f"the schema registry returned {status} and no list for {path}")
+        return found
+
     def _request(self, path: str) -> tuple[int, bytes]:
         if time.monotonic() < self._paused_until:
             raise Retry(self._outage)
@@ -219,6 +241,12 @@ class RegistryClient:
         self._outage = outage
         self._paused_until = time.monotonic() + _PAUSE_S
         return Retry(outage)
+
+
+def _versions_path(schema_id: int, subject: str) -> str:
+    return f"/schemas/ids/{schema_id}/versions?deleted=true" + (
+        f"&subject={quote(subject, safe='')}" if subject else ""
+    )
 
 
 def _schema_of(status: int, body: bytes, path: str) -> dict[str, Any]:

@@ -50,6 +50,12 @@ class SchemaRegistry:
                 return next((each for each in reversed(self._schemas) if each["subject"] == subject), None)
             case ["subjects", subject, "versions"]:
                 return [each["version"] for each in self._schemas if each["subject"] == subject]
+            case ["schemas", "ids", value, "versions"]:
+                found = self.find(path[:-1], query)
+                return found and [{"subject": found["subject"], "version": int(value)}]
+            case ["schemas", "guids", _, "ids"]:
+                found = self.find(path[:-1], query)
+                return found and [{"context": ".", "id": found["id"]}]
             case ["schemas", "ids" | "guids" as by, value]:
                 wanted = {by.removesuffix("s"): value}
                 if subject := parse_qs(query).get("subject"):

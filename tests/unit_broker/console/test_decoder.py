@@ -193,3 +193,24 @@ def test_a_record_that_exhausts_its_decoder_is_shown_as_bytes_and_the_next_is_de
     assert first.notes
     assert first.records[0]["value"]["size"] == 5 + len(payload)
     assert b64decode(second.records[0]["value"]["json"]["base64"]) == b"7"
+
+
+@pytest.mark.parametrize("by_guid", [False, True])
+@pytest.mark.parametrize(
+    ("subject", "is_decoded"),
+    [
+        ("shop-value", True),
+        ("shop-com.example.Order", True),
+        (":.eu:shop-value", True),
+        ("shop-payroll-value", False),
+        ("payroll-value", False),
+        ("com.example.Salary", False),
+    ],
+)
+def test_with_a_shared_login_a_record_reveals_only_the_schemas_of_its_topic(
+    registry: SchemaRegistry, address: Registry, subject: str, is_decoded: bool, by_guid: bool
+) -> None:
+    stored = registry.register(subject, {"schema": json.dumps(LINKED)})
+    record = (b"\x01" + UUID(stored["guid"]).bytes if by_guid else stored["id"].to_bytes(5)) + b"\x00"
+    decoded = Decoder(address, is_shared=True).decode(record, None, "shop-value")
+    assert (decoded and decoded.json) == (b'{"next":null}' if is_decoded else None)

@@ -32,9 +32,13 @@ class Decoder:
     """Decodes record keys and values to JSON for the web console, with schemas fetched from a schema registry.
 
     Caches each lookup, also if the schema does not exist.
+
+    `is_shared` means that the registry's login is not the user's own. Only the schemas of the record's topic are then
+    used, because a user who can write a record with any id could otherwise learn the fields of every schema.
     """
 
-    def __init__(self, registry: Registry | Exchange) -> None:
+    def __init__(self, registry: Registry | Exchange, *, is_shared: bool = False) -> None:
+        self._is_shared = is_shared
         self._client = RegistryClient(registry)
         self._reader = lru_cache(_SCHEMAS_MAX)(self._load)
         self._false_guids = Counter[str]()
@@ -61,9 +65,18 @@ class Decoder:
     def _load(self, schema_id: int | UUID, subject: str) -> _Reader | str:
         """Return a reader for the schema, or an error message."""
         try:
+            if self._is_shared and _topic_of(subject) not in map(
+                _topic_of, self._client.subjects_of(schema_id, subject)
+            ):
+                return "no subject of this topic has the schema; `automq console` decodes with your own registry login"
             return _reader_of(self._client.schema(schema_id, subject))
         except MALFORMED as error:
             return _reason(error)
+
+
+def _topic_of(subject: str) -> str:
+    """Return the topic in TOPIC-key, TOPIC-value or TOPIC-RECORD, or "" for a record's name, which has no hyphen."""
+    return subject.rpartition("-")[0]
 
 
 def _reader_of(schema: Schema) -> _Reader:

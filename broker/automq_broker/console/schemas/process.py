@@ -36,12 +36,12 @@ class _Child:
     the broker fetches a path for it.
     """
 
-    def start(self, external: Registry | None) -> None:
+    def start(self, external: Registry | None, is_shared: bool) -> None:
         for which, limit in _LIMITS.items():
             with contextlib.suppress(ValueError):  # a lower limit applies, or the system lacks this limit
                 resource.setrlimit(which, (limit, limit))
         # SAFETY: a decoder caches schemas, so users do not share one.
-        self._decoder_of = lru_cache(_USERS_MAX)(lambda _user: Decoder(external or self._exchange))
+        self._decoder_of = lru_cache(_USERS_MAX)(lambda _user: Decoder(external or self._exchange, is_shared=is_shared))
         self._thread = ThreadPoolExecutor(1)
         self._events = SimpleQueue[Future[tuple[Scan, int]] | str]()
         self._responses = SimpleQueue[tuple[int, bytes]]()
@@ -68,10 +68,11 @@ class _Child:
 class DecodingProcess:
     """Runs the web console's record searches that need schema decoding in a child process, one at a time.
 
-    The process starts with the first scan.
+    The process starts with the first scan. For `is_shared`, see `Decoder`.
     """
 
-    def __init__(self, registry: Registry | RegistryReader) -> None:
+    def __init__(self, registry: Registry | RegistryReader, *, is_shared: bool = False) -> None:
+        self._is_shared = is_shared
         self._registry = registry
         self._lock = asyncio.Lock()
         self._helper: HelperProcess[_Child] | None = None
@@ -113,7 +114,8 @@ class DecodingProcess:
         self._helper = HelperProcess[_Child]()
         self._expiry = asyncio.get_running_loop().call_later(_LIFETIME_S, self._expire)
         await self._helper.hold(_Child)
-        await self._helper.call(_Child.start, self._registry if isinstance(self._registry, Registry) else None)
+        external = self._registry if isinstance(self._registry, Registry) else None
+        await self._helper.call(_Child.start, external, self._is_shared)
         return self._helper
 
     def _expire(self) -> None:

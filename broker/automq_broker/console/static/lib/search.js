@@ -10,6 +10,7 @@ const SCANNED_MAX = 200_000;
 const PARTITIONS_MAX = 1000;
 const STALLS_MAX = 10;
 const TAIL_MS = 1000;
+const HELD_BACK = "an open transaction holds back newer records";
 
 export class Search {
   records = [];
@@ -98,7 +99,8 @@ export class Search {
   }
 
   async #bounds(signal, changed) {
-    const { topic_id, partitions } = await call("partitions", { topic: this.topic, time_ms: this.time }, signal);
+    const asked = { topic: this.topic, time_ms: this.time, is_stable: true };
+    const { topic_id, partitions } = await call("partitions", asked, signal);
     // Older brokers do not report the topic ID.
     if (this.#unread && this.#topicId && topic_id && topic_id !== this.#topicId) this.#restart(changed);
     this.#topicId = topic_id ?? this.#topicId;
@@ -109,6 +111,8 @@ export class Search {
       throw new Error(`choose a partition: at most ${count(PARTITIONS_MAX)} can be read at once`);
     const served = chosen.filter((row) => row.end !== null && (this.from !== "time" || row.at_time !== null));
     if (!this.#unread && served.length < chosen.length) this.notes.add("partitions without a leader are skipped");
+    if (served.some((row) => row.held_back)) this.notes.add(HELD_BACK);
+    else this.notes.delete(HELD_BACK);
     return served;
   }
 
