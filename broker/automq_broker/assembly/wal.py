@@ -121,11 +121,15 @@ async def recognize_wal(device: DirectWal | S3WalDevice, state: State, settings:
 
 
 def record_pod_volume(device: DirectWal | S3WalDevice, running: RunningEngine, settings: Settings) -> None:
-    """In a pod, start the task that stores which Kubernetes volume holds the WAL."""
+    """In a pod, start the tasks that store which Kubernetes volume holds the WAL, and whether it is regional."""
     engine = running.engine
     if isinstance(device, DirectWal) and (file := pod_volume.id_file(settings.node.data_dir)):
-        record = pod_volume.record_volume(device, engine.metadata, engine.metadata.state.nodes[engine.node_id], file)
+        node = engine.metadata.state.nodes[engine.node_id]
+        record = pod_volume.record_volume(device, engine.metadata, node, file)
         running.chores.append(engine.supervisor.start("volume of the pod", record))
+        if settings.wal.durability == "regional":
+            record = pod_volume.record_durability(engine.metadata, node, file)
+            running.chores.append(engine.supervisor.start("durability of the pod's volume", record))
 
 
 def leadership_uuid(device: DirectWal | S3WalDevice, volume_uuid: uuid.UUID) -> uuid.UUID:

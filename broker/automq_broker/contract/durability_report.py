@@ -38,6 +38,8 @@ def meaning(durability: TopicDurability) -> str:
     partitions = "1 partition" if count == 1 else f"{count} partitions"
     if durability.effective is Durability.REGIONAL:
         return "acknowledged records survive the loss of a zone"
+    if durability.wanted is Durability.REGIONAL and not count:
+        return "the newest records may exist in one zone only, because a volume that is declared regional is not"
     if durability.wanted is Durability.REGIONAL:
         return f"the topic is regional once {partitions} {'has' if count == 1 else 'have'} moved to a regional broker"
     elsewhere = f"; regional brokers still lead {partitions}" if count else ""

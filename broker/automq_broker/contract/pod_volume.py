@@ -16,6 +16,11 @@ def file_name(pod_uid: str) -> str:
     return FILE_PREFIX + pod_uid
 
 
+def durability_file_name(id_file_name: str) -> str:
+    """Return the name of the file beside a pod's, which has the volume's real durability if it is declared regional."""
+    return f"{id_file_name}.durability"
+
+
 def volume_id(*, pv_uid: str, driver: str, handle: str) -> str:
     """Return the content of such a file. Brokers store it in the metadata, so its form must never change.
 
@@ -25,4 +30,4 @@ def volume_id(*, pv_uid: str, driver: str, handle: str) -> str:
     return f"{pv_uid}/{hashlib.sha256(f'{driver}^{handle}'.encode()).hexdigest()[:16]}"
 
 
-__all__ = ["CONFIG_DIR", "FILE_PREFIX", "file_name", "volume_id"]
+__all__ = ["CONFIG_DIR", "FILE_PREFIX", "durability_file_name", "file_name", "volume_id"]

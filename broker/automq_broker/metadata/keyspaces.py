@@ -157,6 +157,9 @@ DURABILITY: Final = _declare("durability", key=_ID_OR_NAME, value=_DURABILITY)
 POD_VOLUMES: Final = _declare("pod-volumes", key=INTEGER, value=json_of(PodVolume, cached=16))
 """The Kubernetes volume of each broker's WAL, by node id. See `adapters.wal.pod_volume`."""
 
+ZONAL_VOLUMES: Final = _declare("zonal-volumes", key=INTEGER, value=TEXT)
+"""The handle of each WAL that is declared regional, but whose volume cannot leave its zone, by node id."""
+
 TAKEOVERS: Final = _declare("takeovers", key=TEXT, value=_BOOLEAN)
 """The kinds of takeover that the cluster has had from its start. See `takeovers`."""
 

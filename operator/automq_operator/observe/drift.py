@@ -45,7 +45,7 @@ def wanted_objects(snapshot: Snapshot, cluster: Cluster) -> list[Manifest]:
     if restore.is_pending(snapshot):
         found = [each for each in found if each["kind"] != "StatefulSet"]
     found += [*backup.wanted_objects(snapshot, cluster), *restore.wanted_objects(snapshot, cluster)]
-    return with_volume_files(found, snapshot.pods, snapshot.claims, snapshot.volumes or ())
+    return with_volume_files(found, snapshot.pods, snapshot.claims, snapshot.volumes or (), cluster)
 
 
 def _with_last_files(manifest: Manifest, snapshot: Snapshot) -> Manifest:

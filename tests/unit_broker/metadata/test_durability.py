@@ -2,11 +2,14 @@
 
 import asyncio
 from random import Random
+from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
+from automq_broker.adapters.wal.pod_volume import record_durability
 from automq_broker.cluster.balance import Goal, GoalThresholds, Node, Partition, Rules, plan
 from automq_broker.contract.durability import DEFAULT_CONFIG, FEATURE, INTERNAL_CONFIG, TOPIC_CONFIG
+from automq_broker.contract.pod_volume import durability_file_name
 from automq_broker.controller.active.takeover_grants import is_majority
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.kernel.steps import finish
@@ -25,6 +28,7 @@ from automq_broker.settings import load_settings
 from automq_broker.wire.codes import ErrorCode
 from fakes.metadata.meta_world import MetaWorld
 from fakes.storage.memory_bucket import MemoryBucket
+from fakes.virtual_time import run_virtual
 from unit_broker.offline.rebuild_plan_support import planned
 
 OFFSETS, TRANSACTIONS, SHARES = "__consumer_offsets", "__transaction_state", "__share_group_state"
@@ -126,6 +130,16 @@ def test_new_partitions_are_spread_over_the_pool_of_their_topic():
     world = with_topics(1, 2, 11, 12)
     world.do(commands.CreatePartitions(topic_id=world.state.topic("payments").topic_id, total=12))
     assert (world.assigned("payments"), world.assigned("logs")) == ({11, 12}, {1, 2})
+
+
+def test_a_topic_on_a_volume_that_only_claims_to_be_regional_is_reported_as_zonal_and_stays_served(tmp_path):
+    world = with_topics(1, 11)
+    metadata = SimpleNamespace(state=world.state, submit=lambda command: asyncio.sleep(0, world.do(command)))
+    for found in ("zonal", "regional"):
+        (tmp_path / durability_file_name("volume-of-pod")).write_text(found)
+        run_virtual(record_durability(metadata, world.state.nodes[11], tmp_path / "volume-of-pod"))
+        world.settle()
+        assert (world.status("payments"), world.assigned("payments")) == (("regional", found, 0), {11})
 
 
 def test_a_client_cannot_put_a_regional_partition_on_a_disk():

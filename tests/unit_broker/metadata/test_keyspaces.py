@@ -76,6 +76,7 @@ STORED = {
             '"uuid":"00000000-0000-0000-0000-000000000001"}'
         },
     ),
+    "zonal-volumes": (keyspaces.ZONAL_VOLUMES, {3: "serial:naa.1"}, {"3": "serial:naa.1"}),
     "erased-until": (keyspaces.ERASED_UNTIL, {3: 1_700_000_000_000}, {"3": "1700000000000"}),
     "last-erasure": (keyspaces.LAST_ERASURE, {"requested.ms": 5}, {"requested.ms": "5"}),
     "restore-origin": (

@@ -14,9 +14,10 @@ from typing import Final
 from automq_broker.adapters.wal.device import DirectWal
 from automq_broker.adapters.wal.file import FileWal
 from automq_broker.contract import pod_volume
+from automq_broker.contract.durability import Durability
 from automq_broker.contract.mounts import mount_of
 from automq_broker.kernel.errors import Retry
-from automq_broker.metadata.keyspaces import POD_VOLUMES, PodVolume
+from automq_broker.metadata.keyspaces import POD_VOLUMES, ZONAL_VOLUMES, PodVolume
 from automq_broker.metadata.rows import NodeRow
 from automq_broker.metadata.state_tables import StateTables
 from automq_broker.ports import Metadata
@@ -54,6 +55,19 @@ async def record_volume(device: DirectWal, metadata: Metadata, node: NodeRow, fi
         except Retry as late:
             await asyncio.sleep(late.delay_s)
     log.info("the metadata has the Kubernetes volume of the write-ahead log", extra={"volume": volume_id})
+
+
+async def record_durability(metadata: Metadata, node: NodeRow, file: Path) -> None:
+    """Store whether the operator has found that a volume which is declared regional cannot leave its zone."""
+    is_zonal = await _read(file.with_name(pod_volume.durability_file_name(file.name))) == Durability.ZONAL
+    handle = node.volume.handle
+    command = ZONAL_VOLUMES.command({node.node_id: handle}) if is_zonal else ZONAL_VOLUMES.command({}, [node.node_id])
+    while ZONAL_VOLUMES.get(metadata.state, node.node_id) != (handle if is_zonal else None):
+        try:
+            await metadata.submit(command)
+            break
+        except Retry as late:
+            await asyncio.sleep(late.delay_s)
 
 
 async def recognize_moved(device: DirectWal, state: StateTables, node: NodeRow, file: Path) -> None:

@@ -2,10 +2,12 @@
 
 from automq_broker.contract.admin import ClusterDurability, TopicDurability
 from automq_broker.contract.durability import INTERNAL_CONFIG, TOPIC_CONFIG, Durability
+from automq_broker.kernel.ids import NodeId
 from automq_broker.kernel.steps import Steps, finish
 from automq_broker.metadata import schemas_topic
 from automq_broker.metadata.durability import Policy, parse
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
+from automq_broker.metadata.keyspaces import ZONAL_VOLUMES
 from automq_broker.metadata.state_tables import StateTables
 
 _STREAMS_PER_STEP, _STEP_COST = 16, 40
@@ -17,6 +19,9 @@ def of_topic(state: StateTables, name: str, policy: Policy | None = None) -> Ste
     A regional topic has its guarantee once no partition is open on a zonal WAL: a closed partition is completely in the
     bucket, and the controller opens it only on a regional broker. So a partition that was seen to be safe in an earlier
     step still is, as long as the topic is regional.
+
+    A volume that is declared regional, but cannot leave its zone, counts as zonal here. It keeps its partitions, because
+    usually the whole pool has such volumes, and the partitions would have no broker.
     """
     policy = policy or Policy(state)
     wanted = policy.wanted(name)
@@ -25,7 +30,9 @@ def of_topic(state: StateTables, name: str, policy: Policy | None = None) -> Ste
     if topic_id is not None and (wanted is Durability.REGIONAL or policy.is_mixed):
         for count, stream_id in enumerate(state.topics_by_id[topic_id].streams[:], 1):
             if (stream := state.streams.get(stream_id)) is not None:
-                is_misplaced = policy.durability_of(stream.owner if stream.is_open else stream.assigned) is not wanted
+                node_id = stream.owner if stream.is_open else stream.assigned
+                is_misplaced = policy.durability_of(node_id) is not wanted
+                is_exposed |= _has_zonal_volume(state, node_id)
                 pending += is_misplaced
                 # After a rescue, a closed partition may have records in the WAL of a broker that is not registered.
                 is_exposed |= is_misplaced and (stream.is_open or stream.assigned not in state.nodes)
@@ -34,6 +41,13 @@ def of_topic(state: StateTables, name: str, policy: Policy | None = None) -> Ste
                 is_exposed |= policy.wanted(name) is not wanted
     effective = Durability.ZONAL if is_exposed else wanted
     return TopicDurability(wanted=wanted, effective=effective, partitions_pending=pending)
+
+
+def _has_zonal_volume(state: StateTables, node_id: int) -> bool:
+    handle = ZONAL_VOLUMES.get(state, node_id)
+    return (
+        handle is not None and (node := state.nodes.get(NodeId(node_id))) is not None and node.volume.handle == handle
+    )
 
 
 def of_cluster(state: StateTables) -> ClusterDurability:

@@ -24,7 +24,7 @@ from automq_operator.observe.failover_readiness import node_fit
 from automq_operator.observe.nodes import leases
 from automq_operator.observe.nodes.cloud_instances import Provider
 from automq_operator.observe.volumes.exclusive import AUTO_MODE_DRIVER
-from automq_operator.observe.volumes.topology import is_unrestricted, node_selector_terms
+from automq_operator.observe.volumes.topology import is_regional, node_selector_terms
 from automq_operator.world import Status, Volume, World
 
 _PERMISSION_KEPT_S: Final = 120.0
@@ -110,9 +110,9 @@ class ReadinessChecks:
     def _declaration(self, volume: Volume, disk: Object) -> Finding | None:
         if not disk or not self._cluster.pool_of(volume.node_id).has_regional_volumes:
             return None
-        if len(volume.zones) > 1 or is_unrestricted(disk):
+        if is_regional(disk):
             return None
-        risk = "its topics are reported as regional, but do not survive the loss of that zone"
+        risk = "its topics are zonal, and their newest records do not survive the loss of that zone"
         return Missing.VOLUME_NOT_REGIONAL, f"wal.durability is regional, but the volume cannot leave its zone: {risk}"
 
     def _setting_and_driver(self, volume: Volume) -> Iterator[Finding]:

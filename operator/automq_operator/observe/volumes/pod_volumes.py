@@ -10,27 +10,39 @@ or the new one, and gets no file.
 from collections.abc import Sequence
 
 from automq_broker.contract import pod_volume
+from automq_broker.contract.durability import Durability
 
 from automq_operator import names
 from automq_operator.kube import Object
 from automq_operator.manifests import config
-from automq_operator.manifests.cluster import Manifest
+from automq_operator.manifests.cluster import Cluster, Manifest
 from automq_operator.observe.fields import condition, node_name, seconds
 from automq_operator.observe.volumes.exclusive import driver_of, handle_of
+from automq_operator.observe.volumes.topology import is_regional
 
 
 def with_volume_files(
-    wanted: list[Manifest], pods: Sequence[Object], claims: Sequence[Object], volumes: Sequence[Object]
+    wanted: list[Manifest],
+    pods: Sequence[Object],
+    claims: Sequence[Object],
+    volumes: Sequence[Object],
+    cluster: Cluster,
 ) -> list[Manifest]:
-    """Return the manifests with each pod's file in a ConfigMap that it mounts, and without the files of other pods."""
+    """Return the manifests with each pod's files in a ConfigMap that it mounts, and without the files of other pods."""
     claim_by_name = {each["metadata"]["name"]: each for each in claims}
     volume_by_name = {each["metadata"]["name"]: each for each in volumes}
     files: dict[str, dict[str, str]] = {}
     for pod in pods:
         claim = claim_by_name.get(wal_claim(pod))
         volume = claim and volume_by_name.get(claim["spec"].get("volumeName", ""))
-        if claim and volume and (found := volume_id_of(pod, claim, volume)):
-            files.setdefault(_config_map(pod), {})[pod_volume.file_name(pod["metadata"]["uid"])] = found
+        if not claim or not volume:
+            continue
+        name, own = pod_volume.file_name(pod["metadata"]["uid"]), files.setdefault(_config_map(pod), {})
+        if found := volume_id_of(pod, claim, volume):
+            own[name] = found
+        if (node_id := _node_id(pod)) is not None and cluster.pool_of(node_id).has_regional_volumes:
+            durability = Durability.REGIONAL if is_regional(volume) else Durability.ZONAL
+            own[pod_volume.durability_file_name(name)] = durability.value
     return [_with_files(each, files) if each["kind"] == "ConfigMap" else each for each in wanted]
 
 
@@ -58,8 +70,13 @@ def _volume(pod: Object, name: str) -> Object:
 def _config_map(pod: Object) -> str:
     """Return the ConfigMap for a pod's file. A large cluster has several, over which the files are spread by node id."""
     parts = config.mounted({"volumes": [_volume(pod, "automq-config")]})
-    node_id = wal_claim(pod).rpartition("-")[2]
-    return parts[int(node_id) % len(parts)] if parts and node_id.isdecimal() else ""
+    node_id = _node_id(pod)
+    return parts[node_id % len(parts)] if parts and node_id is not None else ""
+
+
+def _node_id(pod: Object) -> int | None:
+    ordinal = wal_claim(pod).rpartition("-")[2]
+    return int(ordinal) if ordinal.isdecimal() else None
 
 
 def _with_files(config_map: Manifest, files: dict[str, dict[str, str]]) -> Manifest:

@@ -31,3 +31,8 @@ def is_unrestricted(volume: Object) -> bool:
     terms = node_selector_terms(volume)
     rules = (each for term in terms for kind in ("matchExpressions", "matchFields") for each in term.get(kind) or ())
     return bool(volume) and all(str(each["key"]).endswith("/region") for each in rules)
+
+
+def is_regional(volume: Object) -> bool:
+    """Whether the PV can be attached in more than one zone."""
+    return len(zones_of(volume)) > 1 or is_unrestricted(volume)

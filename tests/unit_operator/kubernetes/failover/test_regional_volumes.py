@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 from automq_broker.contract.admin import BrokerStatus
+from automq_broker.contract.pod_volume import durability_file_name, file_name
 from automq_operator import names
 from automq_operator.decide.failover.zone_outage import zone_outages
 from automq_operator.observe.volumes.topology import is_unrestricted, zones_of
@@ -121,6 +122,9 @@ def test_a_declaration_that_a_volume_contradicts_is_reported_and_so_is_a_second_
     condition = world.condition("FailoverReady")
     assert (condition["status"], condition["reason"]) == ("False", "VolumeNotRegional")
     assert "broker 1000: no other Ready, schedulable node in zone d " in condition["message"]
+    files = {key: text for each in world.api.of("ConfigMap") for key, text in each["data"].items()}
+    told = [files[durability_file_name(file_name(world.pod(each)["metadata"]["uid"]))] for each in (0, 1000, 2000)]
+    assert told == ["regional", "regional", "zonal"]
 
 
 @pytest.mark.thorough
