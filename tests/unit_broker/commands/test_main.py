@@ -271,7 +271,7 @@ def test_help_shows_whole_summaries(
     assert cli.run(["--help"]) == cli.OK
     listed = " ".join(capsys.readouterr().out.partition("Commands:")[2].split())
     assert "..." not in listed
-    assert "Check that the bucket and the metadata are consistent." in listed
+    assert "Check that a cluster's bucket or a backup target is consistent." in listed
 
 
 def test_the_summaries_of_all_subcommands_fit_80_columns() -> None:
