@@ -87,6 +87,7 @@ class OwnershipCheck:
         """Return the verifiers for a head that this process writes on top of `base`."""
         if (proofs := self._proofs) is None:
             return base.secret_verifiers
+        own: tuple[str, ...]
         if proofs.verifiers is None:
             own = (_STANDALONE, proofs.directory_id) if proofs.directory_id else (_STANDALONE,)
         else:
