@@ -26,7 +26,7 @@ RELEASE: Final = "release"
 
 HOLD_MEANING: Final = "retention and compaction are paused, because the topic was restored"
 _SAME_NAME_ADVICE: Final = (
-    "Consumer groups rejoin and resume at their restored offsets. If applications store their own offsets, discard those "
+    "Consumer groups rejoin and resume at their restored offsets. If consumers store their own offsets, discard those "
     "of a newer topic with this name."
 )
 _NEW_NAME_ADVICE: Final = "Groups have their offsets under the new name. Subscribe the consumers to it."
