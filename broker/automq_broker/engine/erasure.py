@@ -104,8 +104,10 @@ class BrokerEraser:
         match step:
             case Step.CLEAN:
                 return await self._clean()
-            case Step.REWRITE | Step.REWRITE_ALL:
-                return _described(await self._objects.erase_now(of_all_brokers=step is Step.REWRITE_ALL))
+            case Step.REWRITE:
+                return _described(await self._objects.erase_now())
+            case Step.REWRITE_ALL:
+                return _described(await self._objects.erase_now(of_all_brokers=True)) + await self._partly_deleted()
             case Step.RELEASE:
                 self._ids.give_up()
                 return []
@@ -123,6 +125,16 @@ class BrokerEraser:
         await self._retention.run_once()
         problems = await self._cleaner.clean_now()
         await self._wal.erase_now()
+        return problems
+
+    async def _partly_deleted(self) -> list[str]:
+        problems, ends, state = [], await self._objects.partly_deleted(), self._metadata.state
+        for stream_id, end in sorted(ends.items()):
+            if (stream := state.streams.get(stream_id)) is not None and stream.topic_id not in state.trash:
+                problems.append(
+                    f"{state.topics_by_id[stream.topic_id].name}-{stream.partition} starts inside a batch, whose deleted "
+                    f"records stay until all records below offset {end} are deleted"
+                )
         return problems
 
 

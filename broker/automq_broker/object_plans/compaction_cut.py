@@ -38,6 +38,12 @@ def has_deleted_batch(block: Batch, start: Offset) -> bool:
     return first is not None and first.last_offset < start
 
 
+def partly_deleted_end(block: Batch, start: Offset) -> Offset | None:
+    """Return the end offset of the block's batch that has records on both sides of `start`, if any. Raises Corrupt."""
+    split = (each for _, each in _headers(block) if each.records_count and each.base_offset < start <= each.last_offset)
+    return next((Offset(header.last_offset + 1) for header in split), None)
+
+
 def _from_batch_at(block: Batch, start: Offset) -> Steps[Batch]:
     """Return the end of a block, from the batch that holds `start`."""
     found: tuple[int, Offset] | None = None

@@ -11,6 +11,7 @@ from automq_broker.metadata.commands import ConfirmWal, NodeRecovered, NodeStopp
 from automq_broker.metadata.keyspaces import RESTORE_HOLDS
 from automq_broker.objects.keys import data_key, wal_claim_key, wal_segment_key
 from automq_broker.ports import PartialDeleteDenied
+from automq_broker.wire import records
 from fakes.coordinators.group_broker import story
 from fakes.engine.engine_world import Life, World
 from fakes.engine.moves_world import one_batch
@@ -155,4 +156,20 @@ async def test_the_sweep_deletes_what_the_last_relay_left() -> None:
         assert await keys_with(life, b"secret") == [RELAYED]
         await asyncio.sleep(601)
         await life.running.engine.sweeper.sweep_orphans()
+        assert await keys_with(life, b"secret") == []
+
+
+@story
+async def test_a_partly_deleted_batch_fails_it_until_its_end_is_deleted() -> None:
+    async with World().life() as life:
+        (partition,) = await opened(life, cleanup_policy="delete")
+        await partition.append(records.encode_batch([records.Record(value=value) for value in (b"secret", b"second")]))
+        await partition.append(one_batch(b"live"))
+        await upload(life)
+        await life.running.engine.trimmer.advance_start(partition, 1)
+        (problem,) = (await erase(life)).problems
+        assert "t-0 starts inside a batch" in problem
+        assert "below offset 2 " in problem
+        await life.running.engine.trimmer.advance_start(partition, 2)
+        assert (await erase(life)).problems == ()
         assert await keys_with(life, b"secret") == []

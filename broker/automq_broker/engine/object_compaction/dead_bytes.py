@@ -6,6 +6,7 @@ when a rewrite cuts it (`object_plans.compaction_cut`).
 """
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass, field
 
@@ -16,8 +17,9 @@ from automq_broker.kernel.errors import NotMine
 from automq_broker.kernel.ids import NodeId, ObjectId, Offset, StreamId
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.rows import ObjectRow, RangeRow
-from automq_broker.object_plans.compaction_cut import has_deleted_batch
+from automq_broker.object_plans.compaction_cut import has_deleted_batch, partly_deleted_end
 from automq_broker.object_plans.object_compaction import PlannedRead
+from automq_broker.objects.object_types import Batch, IndexEntry
 from automq_broker.ports import Metadata
 
 _READS_AT_ONCE = 4
@@ -98,6 +100,40 @@ class DeadBytesFinder:
         )
         return found
 
+    async def partly_deleted(self, starts: Mapping[StreamId, Offset]) -> dict[StreamId, Offset]:
+        """Return the end offset of each batch that holds one of these start offsets and earlier records."""
+        found: dict[StreamId, Offset] = {}
+
+        async def check(waiting: Iterator[tuple[StreamId, Offset]]) -> None:
+            slicer = TimeSlicer()
+            for stream_id, start in waiting:
+                await slicer.spend(10)
+                with contextlib.suppress(UnreadableObjects):  # `uncut` reports it
+                    if (end := await self._partly_deleted_end(stream_id, start)) is not None:
+                        found[stream_id] = end
+
+        waiting = iter(starts.items())
+        await gather_or_cancel(
+            [
+                asyncio.create_task(check(waiting), name="search for partly deleted batches")
+                for _ in range(_READS_AT_ONCE)
+            ]
+        )
+        return found
+
+    async def _partly_deleted_end(self, stream_id: StreamId, start: Offset) -> Offset | None:
+        while (spans := self._metadata.state.ranges_from(stream_id, start, 1)) and (span := spans[0]).start < start:
+            with contextlib.suppress(NotMine):  # the object was replaced or has expired meanwhile
+                entries = await self._reads.entries(span)
+                if (
+                    entry := next((each for each in entries if each.first_offset < start <= each.last_offset), None)
+                ) is None:
+                    return None
+                block = await self._block(span.object_id, entry)
+                with self._reads.blaming(span.object_id):
+                    return partly_deleted_end(block, start)
+        return None
+
     async def _is_uncut(self, first: RangeRow, start: Offset) -> bool:
         if self._cut_at.get(first.stream_id) == (first.object_id, start):
             return False
@@ -115,9 +151,11 @@ class DeadBytesFinder:
             return False
         if entry.last_offset < start:
             return True
-        data = await self._reads.get(
-            PlannedRead(object_id=first.object_id, position=entry.position, length=entry.length)
-        )
-        (block,) = await self._reads.intact(first.object_id, [entry], data, entry.position)
+        block = await self._block(first.object_id, entry)
         with self._reads.blaming(first.object_id):
             return has_deleted_batch(block, start)
+
+    async def _block(self, object_id: ObjectId, entry: IndexEntry) -> Batch:
+        data = await self._reads.get(PlannedRead(object_id=object_id, position=entry.position, length=entry.length))
+        (block,) = await self._reads.intact(object_id, [entry], data, entry.position)
+        return block

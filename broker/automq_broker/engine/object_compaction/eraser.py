@@ -19,7 +19,7 @@ from automq_broker.engine.object_compaction.compactor import Compactor
 from automq_broker.engine.object_compaction.dead_bytes import DeadBytesFinder, Scan
 from automq_broker.engine.txn_index.index import has_transactions
 from automq_broker.kernel.errors import NotMine, Retry
-from automq_broker.kernel.ids import NodeId, ObjectId
+from automq_broker.kernel.ids import NodeId, ObjectId, Offset, StreamId
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.commands import CATCH_UP
 from automq_broker.metadata.keyspaces import ERASED_UNTIL, LAST_ERASURE
@@ -168,6 +168,10 @@ class ObjectEraser:
             if tries < _TRIES:
                 await self._rewrite(sorted(left - self._compactor.quarantined() if tries else left), is_paced=False)
         return dict.fromkeys(left, "other rewrites keep interrupting this one") | self._compactor.unreadable(left)
+
+    async def partly_deleted(self) -> dict[StreamId, Offset]:
+        """Return the streams whose first batch keeps deleted records, each with that batch's end offset."""
+        return await self._finder.partly_deleted((await self._finder.scan(lambda _: True)).starts)
 
     def _live(self, object_ids: Iterable[ObjectId]) -> Steps[set[ObjectId]]:
         found = set()
