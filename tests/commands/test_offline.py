@@ -95,6 +95,7 @@ def test_verify_passes_an_intact_bucket_and_names_each_kind_of_damage(left: Path
 
 
 def test_verify_that_cannot_run_says_so_in_one_line_and_by_its_exit_code(tmp_path: Path) -> None:
+    (tmp_path / "nothing").mkdir()
     ended = automq("verify", "--data", tmp_path / "nothing")
     assert ended.code == 2
     assert ended.err == (
@@ -171,6 +172,7 @@ def test_rescue_reads_the_logs_of_the_other_brokers_too(tmp_path: Path, wal: str
     produce(broker, "fresh", ["never uploaded"])
     broker.kill()
     shutil.rmtree(tmp_path / "data/bucket/meta")
+    (tmp_path / "other").mkdir()
     elsewhere = ("rescue", "--data", tmp_path / "other", "--bucket", tmp_path / "data/bucket", "--json")
     hasty = automq(*elsewhere, *(("--dry-run",) if heeds else ()))
     assert (hasty.code, hasty.json["unseen_logs"]) == (0, [2])
@@ -405,7 +407,7 @@ def test_wal_inspect_names_damage_exactly_and_ends_with_1(tmp_path: Path) -> Non
 def test_wal_inspect_finds_the_log_of_a_data_directory(idle: BrokerProcess) -> None:
     directory = idle.directory / "data"
     by_path = automq("wal", "inspect", directory / "wal/wal.bin", "--json").json
-    for where in (["--data", directory], ["--data", "/nowhere", "--wal", directory / "wal/wal.bin"]):
+    for where in (["--data", directory], ["--data", idle.directory, "--wal", directory / "wal/wal.bin"]):
         assert (
             automq("wal", "inspect", *where, "--json").json["newest"]["volume_uuid"] == by_path["newest"]["volume_uuid"]
         )

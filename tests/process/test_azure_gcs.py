@@ -54,6 +54,7 @@ def test_records_survive_a_takeover_and_a_rebuild_of_the_metadata(server, tmp_pa
         assert "clean" in automq("wal", "inspect", wal_uri, "--node", "2")
         automq("bucket", "check", uri)
         automq("verify", "--bucket", uri, "--deep")
+        (tmp_path / "rescue").mkdir()
         automq("rescue", "--bucket", uri, "--wal", wal_uri, "--data", str(tmp_path / "rescue"), "--replace-head")
         start(brokers)
         assert read_back(dead.bootstrap, "orders", len(VALUES)) == VALUES

@@ -56,9 +56,9 @@ def command(settings: Settings, patterns: tuple[str, ...], changed: bool, as_jso
 def _check(settings: Settings) -> None:
     from automq_broker.assembly.validation import check_security, check_storage, refuse_up_directory  # noqa: PLC0415
 
-    refuse_missing_data()
     check_storage(settings)
     check_security(settings)
+    refuse_missing_data()
     try:
         refuse_up_directory(settings)
     except Refused as refusal:  # only a warning: the settings are valid, and users list them beside ./data

@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from automq_broker.contract.tables import NAME
+from automq_broker.contract.terminal import shell_command
 from automq_broker.tables import CaughtUp
 from automq_broker.tables.errors import HaltedError, UnavailableError
 from automq_broker.tables.worker.cluster import Cluster, Offsets
@@ -75,7 +76,8 @@ def missed_tombstone(topic: str, partition: int, offset: int) -> HaltedError:
     return HaltedError(
         f"the table was behind for longer than delete.retention.ms, and partition {partition} has no record at offset "
         f"{offset}, so the table may keep rows that were deleted. Set another {NAME} to fill a new table, or run "
-        f"`automq tables reset {topic}` to continue with such rows. If this repeats, raise delete.retention.ms"
+        f"`{shell_command('automq tables reset', topic)}` to continue with such rows. "
+        "If this repeats, raise delete.retention.ms"
     )
 
 
