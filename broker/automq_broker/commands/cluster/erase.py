@@ -66,6 +66,7 @@ def _summary(answer: Erasure) -> list[str]:
         lines = ["Deleted records may remain:", *(f"- {each}" for each in answer.problems)]
     else:
         lines = [f"Deleted records are erased from the bucket and the WALs ({answer.objects_deleted} objects deleted)."]
+        lines.append("Copies in Iceberg tables, backups and other clusters are not checked.")
     if answer.trashed_topics:
         unnamed = answer.trashed_topics - len(answer.trashed_names)
         names = ", ".join(answer.trashed_names) + (f" and {unnamed} more" if unnamed else "")
