@@ -63,7 +63,11 @@ def files_with_secret(rig):
 
 @pytest.mark.parametrize(
     ("deadline_s", "partition_by", "is_busy", "restarts"),
-    [(7 * 86_400, "", False, False), (26 * 60, "[value]", False, True), (26 * 60, "", True, False)],
+    [
+        (7 * 86_400, "", False, False),
+        (26 * 60, "[value]", False, True),
+        pytest.param(26 * 60, "", True, False, marks=pytest.mark.thorough),
+    ],
     ids=["idle", "partitioned, with restarts", "busy"],
 )
 def test_one_deleted_row_leaves_the_warehouse(rig, clock, deadline_s, partition_by, is_busy, restarts):
