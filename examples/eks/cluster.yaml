@@ -27,7 +27,7 @@ spec:
               labelSelector: {matchLabels: {app.kubernetes.io/component: broker}}
       tolerations:
         - {key: kafka, operator: Exists}
-  relay:  # the bucket above is versioned, so it would keep every relayed byte
+  relay:  # the bucket above is versioned, so the relay would not use it
     enabled: false
     s3: {bucket: orders-kafka-relay, region: eu-central-1}
   failover:
