@@ -17,8 +17,13 @@ from typing import Any
 from automq_broker.contract.dynamic_configs import DYNAMIC_CONFIGS
 
 from automq_operator import health
+from automq_operator.act.connect import Connect
 from automq_operator.act.lease import Lease, LeaseLostError
 from automq_operator.broker_api import BrokerApi
+from automq_operator.entities.links.reconciler import LinkReconciler
+from automq_operator.entities.reconciler import EntityReconciler
+from automq_operator.entities.topics.reconciler import TopicReconciler
+from automq_operator.entities.users.reconciler import UserReconciler
 from automq_operator.handlers import watch
 from automq_operator.kube import CLUSTER, ENTITY_KINDS, Kind, KubeApi, KubeError, Object
 from automq_operator.manifests.cluster import Installation
@@ -27,11 +32,7 @@ from automq_operator.observe.api.snapshot import SharedCaches
 from automq_operator.platforms.kubernetes.api.broker_polls import PollingBrokerApi, open_session
 from automq_operator.platforms.kubernetes.api.client import connect
 from automq_operator.platforms.kubernetes.api.ec2 import Ec2
-from automq_operator.platforms.kubernetes.entities.links import LinkReconciler
-from automq_operator.platforms.kubernetes.entities.reconciler import EntityReconciler
-from automq_operator.platforms.kubernetes.entities.topics import TopicReconciler
-from automq_operator.platforms.kubernetes.entities.users import UserReconciler
-from automq_operator.platforms.kubernetes.platform import Connect, KubernetesPlatform
+from automq_operator.platforms.kubernetes.platform import KubernetesPlatform
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from automq_operator.platforms.kubernetes.reconcilers import EntityReconcilers, Reconcilers
 from automq_operator.platforms.kubernetes.workers import Workers

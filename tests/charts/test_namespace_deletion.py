@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from automq_operator import kube
 from automq_operator.cli import main
+from automq_operator.entities.topics.reconciler import TopicReconciler
+from automq_operator.entities.users.reconciler import UserReconciler
 from automq_operator.observe.api.informers import Informers
-from automq_operator.platforms.kubernetes.entities.topics import TopicReconciler
-from automq_operator.platforms.kubernetes.entities.users import UserReconciler
 from automq_operator.platforms.kubernetes.reconcilers import EntityReconcilers, Reconcilers
 from automq_operator.platforms.kubernetes.workers import Workers
 from charts.rendering import OPERATOR, objects

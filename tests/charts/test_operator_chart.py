@@ -10,8 +10,8 @@ import pytest
 import yaml
 from automq_operator import kube, names
 from automq_operator.act.lease import Lease
-from automq_operator.platforms.kubernetes.entities.topics import TopicReconciler
-from automq_operator.platforms.kubernetes.entities.users import UserReconciler
+from automq_operator.entities.topics.reconciler import TopicReconciler
+from automq_operator.entities.users.reconciler import UserReconciler
 from automq_operator.settings import settings_from
 from charts.rendering import CHARTS, OPERATOR, RenderError, helm, leaves, nested, objects, one, render, rights, run
 from fakes.kubernetes.api import FakeKubeApi

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 from automq_operator.broker_api import BrokerApi
-from automq_operator.platforms.kubernetes.entities.links import LinkReconciler
+from automq_operator.entities.links.reconciler import LinkReconciler
 from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 from fakes.kubernetes.entities import EntityFixture
 from fakes.processes.broker_process import BrokerProcess

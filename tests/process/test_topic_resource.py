@@ -4,7 +4,7 @@ import base64
 
 import pytest
 from automq_operator.broker_api import BrokerApi
-from automq_operator.platforms.kubernetes.entities.topics import TopicReconciler
+from automq_operator.entities.topics.reconciler import TopicReconciler
 from confluent_kafka.admin import AdminClient
 from fakes.kubernetes.entities import EntityFixture
 from fakes.processes.broker_process import BrokerProcess

@@ -9,8 +9,8 @@ from automq_operator.kube import Object
 from fakes.kubernetes.links import Links
 from fakes.kubernetes.world import KubeWorld
 from lupa.lua51 import LuaRuntime
+from unit_operator.entities.support import Topics, Users
 from unit_operator.kubernetes.cluster.support import until_gone
-from unit_operator.kubernetes.entities.support import Topics, Users
 from unit_operator.kubernetes.failover.support import node_of, running
 from unit_operator.kubernetes.secrets.support import running as running_with_tls
 

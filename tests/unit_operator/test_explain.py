@@ -21,7 +21,7 @@ from fakes.kubernetes.api import FakeKubeApi
 from fakes.kubernetes.world import KubeWorld
 from fakes.virtual_time import run_virtual
 from pydantic import ValidationError
-from unit_operator.kubernetes.entities.support import Topics, Users
+from unit_operator.entities.support import Topics, Users
 
 
 def test_a_failover_is_explained_before_it_happens(tmp_path: Path) -> None:

@@ -7,6 +7,5 @@ and the state to persist. The same world and time always give the same plan, and
 steps. A plan depends on earlier plans only through the world, so a new operator continues where the last one stopped.
 
 `plan` runs the planners by priority: `failover`, `scaling.drain`, `rollout`, then `scaling.autoscaler`. `rollout` also
-has the restart policy that failover shares. `resources` plans Kubernetes objects and the cluster's deletion, and
-`topics` plans AutoMQTopics.
+has the restart policy that failover shares. `resources` plans Kubernetes objects and the cluster's deletion.
 """

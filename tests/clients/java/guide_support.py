@@ -4,7 +4,7 @@ import textwrap
 from pathlib import Path
 
 import yaml
-from automq_operator.act.users import wanted
+from automq_operator.entities.users.actions import wanted
 from automq_operator.manifests import client_secret
 from automq_operator.spec import AutoMQUserSpec
 from confluent_kafka import admin as kafka

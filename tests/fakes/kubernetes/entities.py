@@ -6,10 +6,10 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from automq_operator import names
+from automq_operator.entities.reconciler import EntityReconciler
 from automq_operator.kube import CLUSTER, ForbiddenError, Kind, Object
 from automq_operator.observe.api.informers import Informers
 from automq_operator.observe.api.snapshot import ObjectReader, PollingReader, SharedCaches
-from automq_operator.platforms.kubernetes.entities.reconciler import EntityReconciler
 from automq_operator.platforms.kubernetes.reconcilers import EntityReconcilers
 from fakes.kubernetes.reused import reused
 from fakes.kubernetes.world import Brokers, KubeWorld

@@ -17,7 +17,7 @@ from automq_broker.metadata import features, json_rows, links
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import LINK_CONFIG, ResourceType
 from automq_operator.broker_api import NoAnswerError, NotServedError
-from automq_operator.platforms.kubernetes.entities.links import LinkReconciler
+from automq_operator.entities.links.reconciler import LinkReconciler
 from fakes.kubernetes.entities import EntityFixture
 from fakes.metadata.link_control import NoGroups
 from fakes.metadata.meta_port import MetaPort

@@ -13,12 +13,12 @@ from automq_broker.metadata.rows import ResourceType
 from automq_broker.security.acls import AclAuthorizer, Kind, Operation, Resource
 from automq_broker.security.credentials import Credentials
 from automq_operator import kube, names
+from automq_operator.entities.reconciler import EntityReconciler
+from automq_operator.entities.topics.reconciler import TopicReconciler
+from automq_operator.entities.users.reconciler import UserReconciler
 from automq_operator.kube import Object
 from automq_operator.observe.api.informers import Informers
 from automq_operator.observe.api.snapshot import SharedCaches
-from automq_operator.platforms.kubernetes.entities.reconciler import EntityReconciler
-from automq_operator.platforms.kubernetes.entities.topics import TopicReconciler
-from automq_operator.platforms.kubernetes.entities.users import UserReconciler
 from automq_operator.platforms.kubernetes.reconcilers import EntityReconcilers
 from fakes.kubernetes.api import copied
 from fakes.kubernetes.entities import EntityFixture

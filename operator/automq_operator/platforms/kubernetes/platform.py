@@ -13,9 +13,11 @@ from automq_broker.contract import admin
 
 from automq_operator import kube, names
 from automq_operator.act import scaling
+from automq_operator.act.connect import Connect, brokers_of
 from automq_operator.act.context import Brokers, StepContext
 from automq_operator.act.objects import free_pods
 from automq_operator.act.steps import carry_out
+from automq_operator.act.write_scheduler import WriteScheduler
 from automq_operator.broker_api import Metadata, NoAnswerError, RefusedError
 from automq_operator.decide.model import Plan, Policy
 from automq_operator.decide.scaling.cordons import without_lifted
@@ -24,7 +26,7 @@ from automq_operator.loop import StepFailedError
 from automq_operator.manifests.cluster import Cluster, Installation
 from automq_operator.names import Pool
 from automq_operator.observe import backup, desired_state, restore
-from automq_operator.observe.api.internal_secret import is_owned_by, token_of
+from automq_operator.observe.api.internal_secret import is_owned_by
 from automq_operator.observe.api.snapshot import SharedCaches, Snapshot, pods_left, take_snapshot
 from automq_operator.observe.brokers import cluster_id
 from automq_operator.observe.brokers.logins import LoginChecks
@@ -35,7 +37,7 @@ from automq_operator.observe.brokers.topic_policies import TopicPolicyMonitor
 from automq_operator.observe.brokers.unflushed import unflushed
 from automq_operator.observe.capabilities import capabilities
 from automq_operator.observe.drift import stale_objects, wanted_objects
-from automq_operator.observe.fields import is_ready, node_name
+from automq_operator.observe.fields import node_name
 from automq_operator.observe.listeners.retained_sans import with_names_in_use
 from automq_operator.observe.listeners.routes import with_route_hosts_in_use
 from automq_operator.observe.nodes.client_zones import ZoneMapBuilder
@@ -55,7 +57,6 @@ from automq_operator.persisted_state import Memory, Utilisation
 from automq_operator.platforms.kubernetes.policy import policy_of
 from automq_operator.platforms.kubernetes.readiness_monitor import ReadinessMonitor
 from automq_operator.platforms.kubernetes.status_fallback import UnsavedState, needs_record
-from automq_operator.platforms.kubernetes.write_scheduler import WriteScheduler
 from automq_operator.report.failures import with_failure
 from automq_operator.report.log_lines import describe
 from automq_operator.report.status import is_worth_writing, status
@@ -69,10 +70,7 @@ from automq_operator.steps import (
     StepFailure,
     UntaintHost,
 )
-from automq_operator.world import InstanceState, Load, Status, World
-
-Connect = Callable[[Mapping[int, tuple[str, int]], str], Brokers]
-"""Creates an admin API client from the brokers' addresses by node id and the admin token."""
+from automq_operator.world import Load, Status, World
 
 _MINUTE_S = 60.0
 _END_OVERDUE_S = 120.0
@@ -81,33 +79,6 @@ _REST_FACTOR = 3.0
 
 Such writes get at most a third of the time.
 """
-
-
-def brokers_of(
-    found: Sequence[Object], secret: Object | None, connect: Connect, nodes: Sequence[Object] | None = None
-) -> tuple[Brokers, tuple[int, ...]]:
-    """Return an admin API client for the running brokers among these pods, and their node ids in the order to try them."""
-    addresses = {}
-    for pod in _worth_querying(found, nodes):
-        node_id, address = pods.node_id_of(pod), pod.get("status", {}).get("podIP")
-        instance = pods.instance(pod, node_id, None) if node_id is not None else None
-        if node_id is not None and address and instance is not None and instance.state is InstanceState.RUNNING:
-            addresses[node_id] = (str(address), names.ADMIN_PORT)
-    return connect(addresses, token_of(secret)), tuple(addresses)
-
-
-def _worth_querying(found: Sequence[Object], nodes: Sequence[Object] | None) -> list[Object]:
-    """Return the broker pods on ready nodes, or all broker pods if there are none. A request to a dead node takes its full
-    timeout.
-
-    Ready pods come first, because readiness is the only sign of a frozen broker, or of a dead node that the operator
-    may not read.
-    """
-    brokers = [each for each in found if pods.node_id_of(each) is not None]
-    hosts = set(map(node_name, brokers))
-    ready = {name for each in nodes or () if (name := each["metadata"]["name"]) in hosts and is_ready(each)}
-    reachable = [each for each in brokers if each["spec"].get("nodeName") in ready]
-    return sorted(reachable or brokers, key=lambda each: (not is_ready(each), pods.node_id_of(each)))
 
 
 def _responding_first(answering: tuple[int, ...], world: World) -> tuple[int, ...]:

@@ -3,10 +3,10 @@
 from collections.abc import Callable
 
 from automq_operator import kube, names
+from automq_operator.entities.reconciler import EntityReconciler
 from automq_operator.kube import Kind, Object
 from automq_operator.observe.api.autoscalers import target_of
 from automq_operator.observe.nodes.nodes import matters
-from automq_operator.platforms.kubernetes.entities.reconciler import EntityReconciler
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from automq_operator.platforms.kubernetes.workers import Workers
 from automq_operator.report import metrics

@@ -12,7 +12,7 @@ from fakes.kubernetes.reused import reused
 from fakes.kubernetes.webhook import FakeWebhookApi, Webhook
 from fakes.kubernetes.world import KubeWorld
 from fakes.virtual_time import run_virtual
-from unit_operator.kubernetes.entities.support import Topics, Users, fail, with_two_users
+from unit_operator.entities.support import Topics, Users, fail, with_two_users
 from unit_operator.kubernetes.failover.support import EC2, is_recovered, node_of, own_taints
 
 

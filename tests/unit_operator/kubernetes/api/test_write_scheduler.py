@@ -4,9 +4,9 @@ import asyncio
 from contextlib import suppress
 
 from automq_operator import kube
+from automq_operator.act.write_scheduler import WriteScheduler
 from automq_operator.persisted_state import Memory
 from automq_operator.platforms.kubernetes.status_fallback import UnsavedState
-from automq_operator.platforms.kubernetes.write_scheduler import WriteScheduler
 from automq_operator.report.events import Outbox, event
 from fakes.kubernetes.webhook import FakeWebhookApi, Webhook
 from fakes.kubernetes.world import KubeWorld

@@ -7,7 +7,7 @@ import pytest
 from automq_broker.settings import load_settings
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from fakes.kubernetes.world import KubeWorld
-from unit_operator.kubernetes.entities.support import Topics
+from unit_operator.entities.support import Topics
 from unit_operator.kubernetes.rollout.support import at, uids
 
 OLD, NEW, NEWER = "automq/broker:0.1.0", "automq/broker:0.2.0", "automq/broker:0.3.0"

@@ -15,7 +15,7 @@ from automq_operator.manifests.manifests import manifests
 from automq_operator.spec import GROUP, KIND, VERSION, AutoMQClusterSpec
 from fakes.kubernetes.admission import admit
 from fakes.kubernetes.world import KubeWorld
-from unit_operator.kubernetes.entities.support import Users
+from unit_operator.entities.support import Users
 from unit_operator.kubernetes.rollout.support import FIRST, pods_of
 from unit_operator.manifests_support import SPECS, cluster
 

@@ -19,7 +19,7 @@ from automq_operator.spec import AutoMQClusterSpec
 from charts.rendering import ROOT
 from fakes.kubernetes.admission import admit
 from fakes.kubernetes.world import KubeWorld
-from unit_operator.kubernetes.entities.support import Topics, Users
+from unit_operator.entities.support import Topics, Users
 from unit_operator.kubernetes.rollout.support import pods_of
 from unit_operator.manifests_support import SPECS, cluster
 

@@ -3,7 +3,7 @@
 import pytest
 from automq_broker.contract import admin
 from automq_broker.metadata import features, topic_policies
-from unit_operator.kubernetes.entities.support import Topics, as_new_cluster
+from unit_operator.entities.support import Topics, as_new_cluster
 from unit_operator.kubernetes.rollout.support import pods_of
 
 SHOP = {"prefix": "shop-", "maxPartitions": 10, "maxRetentionMs": 5000}

@@ -11,7 +11,7 @@ from automq_operator import names
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from fakes.kubernetes.reused import reused
 from fakes.kubernetes.world import KubeWorld
-from unit_operator.kubernetes.entities.support import READS, Users
+from unit_operator.entities.support import READS, Users
 
 DAY = 86_400.0
 _AN_HOUR_AGO = time.time() - 3600

@@ -7,7 +7,7 @@ import pytest
 from automq_broker.admin.token import Token
 from automq_broker.security.acls import Operation
 from automq_operator import names
-from automq_operator.platforms.kubernetes.platform import brokers_of
+from automq_operator.act.connect import brokers_of
 from fakes.kubernetes.world import KubeWorld
 from unit_operator.kubernetes.secrets.support import (
     DAY,

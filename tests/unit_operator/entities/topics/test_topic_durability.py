@@ -1,0 +1,40 @@
+"""An AutoMQTopic shows its durability, and is Ready only once the guarantee that it asks for has begun."""
+
+from automq_broker.contract.durability import FEATURE, TOPIC_CONFIG
+from automq_broker.metadata import features
+from automq_broker.metadata.features import Direction, Update
+from automq_operator.entities.reconciler import IDLE_S
+from fakes.kubernetes.admission import admit
+from unit_operator.entities.support import Topics
+
+REGIONAL = {TOPIC_CONFIG: "regional"}
+
+
+def durability(topics):
+    return topics.resource("payments")["status"]["durability"]
+
+
+def test_a_regional_topic_is_ready_once_no_partition_is_open_on_a_disk():
+    topics = Topics()
+    topics.apply("payments", partitions=2)
+    topics.reconcile()
+    assert durability(topics) == {"wanted": "zonal", "effective": "zonal", "partitionsPending": 0}
+    streams = topics.meta.state.topics_by_id[topics.meta.state.topic_ids["payments"]].streams
+    for stream_id in streams:
+        topics.meta.open(stream_id)
+
+    topics.apply("payments", partitions=2, config=REGIONAL)
+    topics.reconcile()
+    assert topics.ready_condition("payments")[:2] == ("False", "Refused")
+
+    topics.meta.do(features.change(topics.meta.state, [Update(FEATURE, 1, Direction.UPGRADE)], 0, {}))
+    topics.meta.start(500, volume_handle="data:wal/0000000500/")
+    assert topics.reconcile() < IDLE_S
+    assert topics.ready_condition("payments")[:2] == ("False", "DurabilityPending")
+    assert durability(topics) == {"wanted": "regional", "effective": "zonal", "partitionsPending": 2}
+    assert admit(topics.resource("payments"))[1] == []
+
+    for stream_id in streams:
+        topics.meta.close(stream_id)
+    assert topics.reconcile() == IDLE_S
+    assert (topics.ready_condition("payments")[0], durability(topics)["effective"]) == ("True", "regional")
