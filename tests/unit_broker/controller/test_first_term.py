@@ -97,6 +97,19 @@ async def test_objects_of_a_controller_that_is_elected_during_the_check_are_no_e
 
 
 @story
+async def test_running_brokers_end_when_an_older_head_is_put_back():
+    world = ClusterWorld()
+    members = await world.cluster(2)
+    older = world.history[-1]
+    await lease(members[0], 1)
+    await world.settle()
+    world.store.plant(keys.HEAD_KEY, older)
+    for member in members:
+        assert "meta/head is outdated" in str(await asyncio.wait_for(member.node.wait_ended(), 60))
+    assert world.history[-1] == older
+
+
+@story
 async def test_no_cluster_is_created_in_an_unsafe_store():
     world = ClusterWorld()
     with pytest.raises(Refused, match="unsafe"):

@@ -274,8 +274,11 @@ class Candidate:
         return self._leadership.may_stand(head, math.inf if is_dead else unchanged_s)
 
     async def _read_head(self) -> ConfirmedHead:
+        known_seq = self._image.seq  # ORDER: before the read, so that the latest head cannot be below it
         if (found := await self._bucket.read_head()) is None:
             raise MetadataLost("the object meta/head was deleted by someone else")
+        if found.head.seq < known_seq:
+            raise MetadataLost(f"meta/head is outdated: it has commit {found.head.seq}, and this broker {known_seq}")
         return found
 
     async def _unless_linked(self, work: Coroutine[Any, Any, T], beyond_seq: int = NOT_LOADED) -> T | None:
