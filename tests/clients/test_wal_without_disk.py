@@ -50,8 +50,11 @@ def automq(*arguments: str) -> subprocess.CompletedProcess[str]:
 @pytest.mark.parametrize("kills", [4, pytest.param(KILLS, marks=pytest.mark.skip_in_ci)])
 def test_every_acked_record_survives_kill_9_under_load_exactly_once(store, tmp_path, capsys, kills):
     chance = random.Random(20)
-    broker = BrokerProcess(tmp_path, bucket=store.uri(prefix=f"loop{kills}"), settings={**SETTINGS, **DISKLESS})
+    settings = {**SETTINGS, **DISKLESS, "broker.session.timeout.ms": "3000"}
+    broker = BrokerProcess(tmp_path, bucket=store.uri(prefix=f"loop{kills}"), settings=settings)
     broker.start()
+    # Without its data directory, a broker must name its cluster, and waits for the session of its last process.
+    broker.settings["automq.cluster.id"] = broker.status()["cluster_id"]
     create_topic(broker.bootstrap, "killed", partitions=4)
     load = Load(bootstrap=broker.bootstrap, topic="killed", partitions=4, records_per_second=RECORDS_PER_SECOND)
     load.start()
