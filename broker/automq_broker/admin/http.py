@@ -11,7 +11,7 @@ import logging
 import re
 import socket
 import ssl
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from itertools import islice
@@ -134,6 +134,8 @@ class AdminServer:
     there.
 
     On loopback without TLS, the routes refuse a foreign Host, unless `admits` accepts the Authorization header.
+    `mapped_names` are the broker's advertised hosts if a container's port mapping may put this port on loopback. The
+    routes then refuse other names in the same way.
     """
 
     def __init__(
@@ -145,8 +147,10 @@ class AdminServer:
         tls: ssl.SSLContext | None = None,
         console: Handler | None = None,
         admits: Callable[[str], bool] | None = None,
+        mapped_names: Collection[str] = (),
     ) -> None:
         self._admits = admits
+        self._mapped_names = mapped_names
         self._checks_host = False
         self._routes = routes
         self._console = console
@@ -178,9 +182,8 @@ class AdminServer:
                 else error.strerror or str(error)
             )
             raise Refused(f"admin.listener: cannot listen on {self._host or '*'}:{self._port}: {reason}") from error
-        self._checks_host = self._tls is None and all(
-            is_loopback(each.getsockname()[0]) for each in self._server.sockets
-        )
+        is_on_loopback = all(is_loopback(each.getsockname()[0]) for each in self._server.sockets)
+        self._checks_host = self._tls is None and (is_on_loopback or bool(self._mapped_names))
         port: int = self._server.sockets[0].getsockname()[1]
         return port
 
@@ -289,7 +292,8 @@ class AdminServer:
         return handler
 
     def _is_from_foreign_site(self, request: Request) -> bool:
-        if not self._checks_host or not is_foreign_host(request.headers.get("host", ""), [self._host]):
+        own_names = (self._host, *self._mapped_names)
+        if not self._checks_host or not is_foreign_host(request.headers.get("host", ""), own_names):
             return False
         return self._admits is None or not self._admits(request.headers.get("authorization", ""))
 

@@ -29,6 +29,7 @@ from automq_broker.assembly.inter_broker import InterBroker
 from automq_broker.assembly.listeners import admin_tls
 from automq_broker.assembly.wal import wal_bandwidth
 from automq_broker.contract import admin, readiness
+from automq_broker.contract.http_hosts import is_loopback
 from automq_broker.contract.local import LINK_TOKEN_FILE
 from automq_broker.contract.metrics import Total
 from automq_broker.controller.balancing.balancer import Balancer
@@ -97,9 +98,17 @@ class AdminPages:
             tls=admin_tls(self._settings),
             console=console,
             admits=self._token.admits if self._token else None,
+            mapped_names=self._mapped_names(),
         )
         await server.start()
         stack.push_async_callback(server.stop)
+
+    def _mapped_names(self) -> list[str]:
+        """Return the advertised hosts of a standalone broker whose clients reach it through a port mapping on loopback."""
+        settings = self._settings
+        pairs = zip(settings.listeners, settings.endpoints, strict=True)
+        is_mapped = any(is_loopback(endpoint.host) and not is_loopback(bound.host) for bound, endpoint in pairs)
+        return [each.host for each in settings.endpoints] if is_mapped and not settings.inter_broker_listener else []
 
     def routes(self) -> Routes:
         """Return all routes of the admin server but the console's."""
