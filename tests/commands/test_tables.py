@@ -26,7 +26,9 @@ class Site:
     """One broker, one worker and their catalog."""
 
     def __init__(self, directory):
-        self.directory, self.broker = directory, started(directory)
+        self.directory, self.token = directory, directory / "token"
+        self.token.write_text("a-token-of-sixteen-characters")
+        self.broker = started(directory, **{"automq.admin.token.file": str(self.token)})
         self.lake = sqlite_lake(directory / "lake")
         self.automq = Shell(self.broker.bootstrap)
         self.admin = AdminClient({"bootstrap.servers": self.broker.bootstrap})

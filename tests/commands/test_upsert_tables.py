@@ -5,6 +5,7 @@ from automq_broker.contract import tables
 from automq_broker.tables.worker import ordering
 from automq_broker.tables.worker.reader import Reader
 from commands.test_tables import site  # noqa: F401
+from commands.world import automq, consume
 from confluent_kafka import Producer
 from unit_broker.tables.upserts.support import DEBEZIUM, PLACEHOLDER, change, key_change
 
@@ -49,20 +50,43 @@ def test_a_deleted_key_does_not_return_from_the_backlog_of_another_partition(sit
     assert site.lake.query(("default", "moved"), "SELECT decode(_key) FROM t") == [("other",)]
 
 
+def test_markers_and_aborted_records_do_not_halt_a_table_that_is_late(site):  # noqa: F811
+    site.create("atomic", {tables.UPSERT: "true", "cleanup.policy": "compact", "delete.retention.ms": "0"})
+    producer = Producer({"bootstrap.servers": site.broker.bootstrap, "transactional.id": "atomic"})
+    producer.init_transactions(30)
+    for value, end in enumerate([producer.commit_transaction, producer.abort_transaction, producer.commit_transaction]):
+        producer.begin_transaction()
+        producer.produce("atomic", str(value), "a", 0)
+        assert producer.flush(30) == 0
+        end(30)
+    site.wait_for(tables.ROWS, "atomic", 2)
+    site.status("atomic", "running", lag=0)
+    assert site.lake.query(("default", "atomic"), "SELECT decode(value) FROM t") == [("2",)]
+
+
 def test_a_table_that_may_have_missed_a_tombstone_halts_until_it_is_reset(site):  # noqa: F811
     site.create("late", {tables.UPSERT: "true", "cleanup.policy": "compact", "delete.retention.ms": "0"})
     send(site, "late", [(0, 1000, "a", "0")])
     site.wait_for(tables.ROWS, "late", 1)
-    producer = Producer({"bootstrap.servers": site.broker.bootstrap, "transactional.id": "late"})
-    producer.init_transactions(30)
-    producer.begin_transaction()
-    producer.produce("late", "1", "a", 0)
-    producer.commit_transaction(30)  # its marker looks like a removed tombstone
+    site.set("late", tables.ENABLE, "false")
+    site.wait_for(tables.HALTED, "late", None)
+    send(site, "late", [(0, 2000, "a", None), (0, 3000, "b", "1")])
+    automq(
+        "cluster",
+        "erase",
+        "--wait",
+        "--admin",
+        f"http://127.0.0.1:{site.broker.admin_port}",
+        "--token-file",
+        site.token,
+    )
+    assert consume(site.broker, "late") == {2: "1"}
+    site.set("late", tables.ENABLE, "true")
     assert "may keep rows that were deleted" in site.status("late", "halted").reason
     site.set("late", "delete.retention.ms", "86400000")
     assert "is reset" in site.automq("tables", "reset", "late", "--yes", *site.catalog).out
     site.status("late", "running", lag=0)
-    assert site.lake.query(("default", "late"), "SELECT decode(value) FROM t") == [("1",)]
+    assert site.lake.query(("default", "late"), "SELECT decode(value) FROM t ORDER BY 1") == [("0",), ("1",)]
 
 
 def test_pausing_partitions_loses_and_repeats_no_record(site, monkeypatch):  # noqa: F811

@@ -44,6 +44,13 @@ ERASURE_CHECKS: Final = 50
 """The least number of times that the upkeep of an upsert table runs within the deadline."""
 READ_ONLY_ENTRIES: Final = (HOLD, ERASURE_DEADLINE_MS, ERASURE_REQUESTED_MS)
 
+GAPS_PREFIX: Final = "gaps:"
+"""DescribeConfigs serves the topic resource `gaps:NAME`, alone in a request. An older broker refuses it.
+
+Each entry has a partition's number as its name, and an offset as its value. From that offset on, the log has a record or a
+transaction marker at every offset, so compaction has removed nothing there.
+"""
+
 DEFAULTS: Final[Mapping[str, str]] = {
     ENABLE: "false",
     NAMESPACE: "",

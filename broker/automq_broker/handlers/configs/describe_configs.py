@@ -9,11 +9,11 @@ without existing. A client metrics subscription consists only of its configs.
 
 Unlike in Kafka, a topic also has `automq.durability` and the read-only `automq.durability.effective` and
 `automq.durability.partitions.pending`, if `durability.version` is 1 or the request names them. A restored topic has the
-read-only `automq.retention.hold`. The topic resource `trash:`, alone in a request, lists the trash, and
-`hold:NAME` says what the release of a hold would delete.
+read-only `automq.retention.hold`. The topic resource `trash:`, alone in a request, lists the trash,
+`hold:NAME` says what the release of a hold would delete, and `gaps:NAME` up to where compaction has removed records.
 """
 
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import cached_property
 
 from automq_broker.contract import tables
@@ -22,7 +22,7 @@ from automq_broker.contract.restore import CLUSTER_HOLD_ENTRY, RELEASE_COMMAND, 
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, group_named, topic_named
 from automq_broker.handlers.common.config_entries import group_rows, topic_config_names, topic_row, topic_rows
-from automq_broker.handlers.configs import hold_resource, trash_resource
+from automq_broker.handlers.configs import gaps_resource, hold_resource, trash_resource
 from automq_broker.handlers.configs.durability_entries import DurabilityEntries, durability_row
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
@@ -74,16 +74,25 @@ def handle(
     request: DescribeConfigsRequest, context: RequestContext
 ) -> Steps[DescribeConfigsResponse] | Awaitable[DescribeConfigsResponse]:
     """Return one result per resource. An error for one resource does not affect the others."""
-    return _describe_hold(request, context) if hold_resource.is_hold_request(request) else _describe(request, context)
+    if hold_resource.is_hold_request(request):
+        return _describe_special(hold_resource.entries, request, context)
+    match request.resources:
+        case [one] if one.resource_type == ResourceType.TOPIC and one.resource_name.startswith(tables.GAPS_PREFIX):
+            return _describe_special(gaps_resource.entries, request, context)
+    return _describe(request, context)
 
 
-async def _describe_hold(request: DescribeConfigsRequest, context: RequestContext) -> DescribeConfigsResponse:
+async def _describe_special(
+    entries: Callable[[str, RequestContext], Awaitable[list[ConfigRow]]],
+    request: DescribeConfigsRequest,
+    context: RequestContext,
+) -> DescribeConfigsResponse:
     (resource,) = request.resources
     result = DescribeConfigsResult(
         resource_type=resource.resource_type, resource_name=resource.resource_name, error_message=""
     )
     try:
-        rows = await hold_resource.entries(resource.resource_name, context)
+        rows = await entries(resource.resource_name, context)
     except ClientFault as fault:
         result.error_code, result.error_message = fault.code, fault.message
     else:

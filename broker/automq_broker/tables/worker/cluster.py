@@ -18,7 +18,7 @@ from confluent_kafka import (
 )
 from confluent_kafka.admin import AdminClient, ConfigResource, OffsetSpec
 
-from automq_broker.contract.tables import CONFIG_PREFIX, GROUP, Report
+from automq_broker.contract.tables import CONFIG_PREFIX, GAPS_PREFIX, GROUP, Report
 from automq_broker.tables.errors import UnavailableError
 
 TIMEOUT_S: Final = 5.0
@@ -29,6 +29,7 @@ _COORDINATOR_MOVES: Final = (
     KafkaError.COORDINATOR_NOT_AVAILABLE,
     KafkaError.NOT_COORDINATOR,
 )
+_UNKNOWN_RESOURCE: Final = (KafkaError.TOPIC_EXCEPTION, KafkaError.TOPIC_AUTHORIZATION_FAILED)
 _COMMITTER: Final = {
     "group.id": GROUP,
     "group.protocol": "classic",
@@ -123,6 +124,15 @@ class Cluster:
     def offsets_at(self, topic: str, partitions: Collection[int], time_ms: int) -> Offsets:
         """Return the first offset with a timestamp of at least `time_ms`, or -1 where there is none."""
         return self._offsets(topic, partitions, OffsetSpec.for_timestamp(time_ms), IsolationLevel.READ_UNCOMMITTED)
+
+    def gap_ends(self, topic: str) -> Offsets:
+        """Return the offsets from which compaction has removed nothing. A broker of an earlier release names none."""
+        resource = ConfigResource(ConfigResource.Type.TOPIC, GAPS_PREFIX + topic)
+        with self._failing_as(f"ask what compaction has removed from {topic}"):
+            future = self._admin.describe_configs([resource], request_timeout=TIMEOUT_S)[resource]
+            if _code(future.exception(2 * TIMEOUT_S)) in _UNKNOWN_RESOURCE:
+                return {}
+            return {int(number): int(entry.value) for number, entry in future.result().items()}
 
     def _offsets(self, topic: str, partitions: Collection[int], spec: Any, level: Any) -> Offsets:
         wanted = {TopicPartition(topic, number): spec for number in partitions}

@@ -100,6 +100,9 @@ class _Session:
     behind: set[int]
     """The partitions whose end has not been reached yet."""
 
+    unchecked: Batch | None = None
+    """A batch that was read, and whose check for missed tombstones must be repeated."""
+
     work: deque[Batch] = field(default_factory=deque)
     rows: int = 0
     bad_rows: int = 0
@@ -262,8 +265,11 @@ class TableTask:
         if session.tombstones is None:
             return session.reader.read()
         session.tombstones.advance(session.offsets)
-        batch = session.reader.read()
-        if (missed := session.tombstones.missed(batch, session.offsets)) is not None:
+        if session.unchecked is None:
+            session.unchecked = session.reader.read()
+        missed = session.tombstones.missed(session.unchecked, session.offsets)
+        batch, session.unchecked = session.unchecked, None
+        if missed is not None:
             self._blocker = missed
             raise missed_tombstone(self._job.topic, *missed)
         return batch

@@ -1,10 +1,11 @@
 """Halts an upsert table that may have missed a tombstone, and would then keep the row of a deleted key.
 
 A compacted topic keeps a tombstone for at least `delete.retention.ms`. So a table that had all records at some time misses
-none until that much later. After that it still misses none if it finds a record at every offset.
+none until that much later. After that it still misses none if it finds a record at every offset. Transaction markers and
+aborted records also leave offsets without a record, so the table asks a broker whether compaction has removed anything there.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -66,25 +67,32 @@ class TombstoneWatch:
         return is_old or retention_ms != stored.retention_ms
 
     def missed(self, batch: Batch, offsets: Offsets) -> tuple[int, int] | None:
-        """Return a partition and an offset that may have held a tombstone, if a batch that began at `offsets` skips one."""
+        """Return a partition and an offset that may have held a tombstone, if a batch that began at `offsets` skips one.
+
+        Raises UnavailableError. ORDER: the broker is asked after the read, so its answer covers the batch.
+        """
         is_late = is_too_old(self.caught_up, self._job.tombstone_retention_ms, self._now_ms())
-        return _first_gap(batch, offsets) if is_late else None
+        if not is_late or not (gaps := list(_gaps(batch, offsets))):
+            return None
+        ends = self._cluster.gap_ends(self._job.topic)
+        return next(((number, offset) for number, offset in gaps if number not in ends or offset < ends[number]), None)
 
 
 def missed_tombstone(topic: str, partition: int, offset: int) -> HaltedError:
     """Return the error for a result of `TombstoneWatch.missed`."""
     return HaltedError(
-        f"the table was behind for longer than delete.retention.ms, and partition {partition} has no record at offset "
-        f"{offset}, so the table may keep rows that were deleted. Set another {NAME} to fill a new table, or run "
-        f"`{shell_command('automq tables reset', topic)}` to continue with such rows. "
+        f"the table was behind for longer than delete.retention.ms, and compaction may have removed offset {offset} "
+        f"of partition {partition}, so the table may keep rows that were deleted. Set another {NAME} to fill a "
+        f"new table, or run `{shell_command('automq tables reset', topic)}` to continue with such rows. "
         "If this repeats, raise delete.retention.ms"
     )
 
 
-def _first_gap(batch: Batch, offsets: Mapping[int, int]) -> tuple[int, int] | None:
+def _gaps(batch: Batch, offsets: Mapping[int, int]) -> Iterator[tuple[int, int]]:
+    """Yield the partition and the first offset of each run of offsets without a record."""
     expected = dict(offsets)
     for record in batch.records:
         if record.offset() > expected[number := record.partition()]:
-            return number, expected[number]
+            yield number, expected[number]
         expected[number] = record.offset() + 1
-    return next(((number, expected[number]) for number, end in batch.ends.items() if end > expected[number]), None)
+    yield from ((number, expected[number]) for number, end in batch.ends.items() if end > expected[number])

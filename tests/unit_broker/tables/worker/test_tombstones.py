@@ -53,6 +53,19 @@ def test_a_stop_that_can_have_lost_no_tombstone_does_not(world, stop_s, later):
     assert world.offsets() == world.expected()
 
 
+def test_transaction_markers_after_a_long_stop_do_not_and_an_outage_of_the_check_loses_no_row(world):
+    world.logs[1] += [b"v", None] * 30
+    world.markers_from[1] = 1
+    world.now += RETENTION_S + 1
+    world.down.add("controller")
+    world.run(task := world.task(UPSERTS), 20)
+    assert task.progress.state == State.WAITING
+    world.down.clear()
+    world.run(task, 2 * INTERVAL_S)
+    assert task.progress.state == State.RUNNING
+    assert world.offsets() == world.expected()
+
+
 def test_a_table_that_was_idle_until_a_kill_does_not(world):
     world.run(task := world.task(UPSERTS), 2 * RETENTION_S)
     task.close()

@@ -41,6 +41,8 @@ class World:
     notes: Path
     logs: dict = field(default_factory=lambda: {0: [], 1: []})
     starts: dict = field(default_factory=dict)
+    markers_from: dict = field(default_factory=dict)
+    """The offsets from which None is a transaction marker. Before them, compaction has removed a record."""
     topic_id: str | None = "first"
     rows: list = field(default_factory=list)
     position: dict = field(default_factory=dict)
@@ -88,6 +90,10 @@ class World:
 
     def end_offsets(self, topic, partitions, *, stable):
         return {number: len(self.logs[number]) for number in partitions}
+
+    def gap_ends(self, topic):
+        self.fail_if_down("controller")
+        return {number: self.markers_from.get(number, len(log)) for number, log in self.logs.items()}
 
     def topic_ids(self, names):
         return dict.fromkeys(names, self.topic_id) if self.topic_id else {}
