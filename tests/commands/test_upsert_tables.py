@@ -19,6 +19,12 @@ def send(site, topic, records):  # noqa: F811
     assert producer.flush(30) == 0
 
 
+def compact_now(site):  # noqa: F811
+    automq(
+        "cluster", "erase", "--wait", f"--admin=http://127.0.0.1:{site.broker.admin_port}", "--token-file", site.token
+    )
+
+
 def test_the_table_has_the_last_record_of_each_key_and_halts_if_the_mode_changes(site):  # noqa: F811
     site.create("latest", {tables.UPSERT: "true", tables.VALUE_TYPE: "json"})
     send(site, "latest", [(0, 2000, "a", '"old"'), (1, 2000, "b", '"deleted"')])
@@ -52,16 +58,21 @@ def test_a_deleted_key_does_not_return_from_the_backlog_of_another_partition(sit
 
 def test_markers_and_aborted_records_do_not_halt_a_table_that_is_late(site):  # noqa: F811
     site.create("atomic", {tables.UPSERT: "true", "cleanup.policy": "compact", "delete.retention.ms": "0"})
+    site.create("uncompacted", {tables.ENABLE: "false"})
     producer = Producer({"bootstrap.servers": site.broker.bootstrap, "transactional.id": "atomic"})
     producer.init_transactions(30)
     for value, end in enumerate([producer.commit_transaction, producer.abort_transaction, producer.commit_transaction]):
         producer.begin_transaction()
         producer.produce("atomic", str(value), "a", 0)
+        producer.produce("uncompacted", str(value), "a", 0)
         assert producer.flush(30) == 0
         end(30)
     site.wait_for(tables.ROWS, "atomic", 2)
     site.status("atomic", "running", lag=0)
     assert site.lake.query(("default", "atomic"), "SELECT decode(value) FROM t") == [("2",)]
+    compact_now(site)
+    assert site.cluster.gap_ends("atomic")[0] > 0
+    assert site.cluster.gap_ends("uncompacted") == {0: 0, 1: 0}
 
 
 def test_a_table_that_may_have_missed_a_tombstone_halts_until_it_is_reset(site):  # noqa: F811
@@ -71,15 +82,7 @@ def test_a_table_that_may_have_missed_a_tombstone_halts_until_it_is_reset(site):
     site.set("late", tables.ENABLE, "false")
     site.wait_for(tables.HALTED, "late", None)
     send(site, "late", [(0, 2000, "a", None), (0, 3000, "b", "1")])
-    automq(
-        "cluster",
-        "erase",
-        "--wait",
-        "--admin",
-        f"http://127.0.0.1:{site.broker.admin_port}",
-        "--token-file",
-        site.token,
-    )
+    compact_now(site)
     assert consume(site.broker, "late") == {2: "1"}
     site.set("late", tables.ENABLE, "true")
     assert "may keep rows that were deleted" in site.status("late", "halted").reason
