@@ -20,7 +20,7 @@ from automq_broker.contract.admin.erasure import EraseRequest, Erasure
 from automq_broker.contract.durability import WalKind
 from automq_broker.contract.restore import RELEASE_COMMAND, Hold
 from automq_broker.controller.config import Quorum
-from automq_broker.engine.erasure import Step
+from automq_broker.engine.erasure import Step, topic_filter
 from automq_broker.engine.point_contents import DeletedRecords
 from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
 from automq_broker.engine.retention.point_gc import PointCollector
@@ -51,6 +51,7 @@ _MOVE_PAUSE_S = 2.0
 class _Run:
     """The progress of one erasure."""
 
+    excluded_topics: tuple[str, ...]
     step: str = "waiting for the previous erasure"
     problems: list[str] = field(default_factory=list)
     objects_deleted: int = 0
@@ -89,16 +90,21 @@ class ClusterErasure:
         self._query_quorum = query_quorum
         self._rng = rng
         self._runs: dict[UUID, _Run] = {}
-        self._next = _Run()
-        """The erasure that has not begun. Only it covers all that was deleted before a new request."""
+        self._waiting: dict[tuple[str, ...], _Run] = {}
+        """The erasures that have not begun, by their excluded topics. Only they cover all deletions before a request."""
         self._is_requested = asyncio.Event()
 
     async def request(self, request: EraseRequest) -> Erasure:
-        """Start an erasure unless its key is known, and return its progress. Raises NotMine unless this is the controller."""
+        """Start an erasure unless its key is known, and return its progress.
+
+        Raises NotMine unless this is the controller, and ClientFault for an invalid pattern.
+        """
         if not self._metadata.is_active_controller:
             raise NotMine("only the controller erases")
         if (run := self._runs.get(request.erasure)) is None:
-            run = self._runs[request.erasure] = self._next
+            excluded = request.exclude_topics
+            topic_filter(excluded)
+            run = self._runs[request.erasure] = self._waiting.setdefault(excluded, _Run(excluded))
             self._is_requested.set()
             audit.info("erasure requested", extra={"erasure": str(request.erasure), "by": "(admin token)"})
             if len(self._runs) > _KEYS_MAX:
@@ -117,8 +123,9 @@ class ClusterErasure:
         """Run the requested erasures, forever."""
         while True:
             await self._is_requested.wait()
-            self._is_requested.clear()
-            run, self._next = self._next, _Run()
+            run = self._waiting.pop(next(iter(self._waiting)))
+            if not self._waiting:
+                self._is_requested.clear()
             try:
                 await self._erase(run)
             except (NotMine, Retry, Refused) as error:
@@ -230,7 +237,9 @@ class ClusterErasure:
         """Run a step on these brokers, and return their problems. One that does not answer is removed from the list."""
         if not self._metadata.is_active_controller:
             raise NotMine("the controller changed")
-        request = EraseStepRequest(job_id=self._rng.getrandbits(63), step=step)
+        request = EraseStepRequest(
+            job_id=self._rng.getrandbits(63), step=step, excluded_topics=list(run.excluded_topics)
+        )
         problems: list[str] = []
 
         async def on_one(node_id: NodeId) -> None:

@@ -20,7 +20,7 @@ def build_erasure(
     async def answer(request: EraseStepRequest) -> EraseStepResponse:
         if request.step not in set(Step):
             return EraseStepResponse(is_finished=True, problems=["its release is older than the controller's"])
-        problems = await engine.eraser.poll(request.job_id, Step(request.step))
+        problems = await engine.eraser.poll(request.job_id, Step(request.step), request.excluded_topics)
         return EraseStepResponse(is_finished=problems is not None, problems=problems or [])
 
     async def send(node_id: NodeId, request: EraseStepRequest) -> EraseStepResponse:

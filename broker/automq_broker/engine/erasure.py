@@ -5,7 +5,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum
 
 from automq_broker.engine.cleaner.cleaner import Cleaner
@@ -16,10 +16,12 @@ from automq_broker.engine.upload.id_allocator import ObjectIds
 from automq_broker.engine.upload.uploader import Uploader
 from automq_broker.engine.wal.eraser import WalEraser
 from automq_broker.engine.wal.trimmer import WalTrimmer
-from automq_broker.kernel.errors import NotMine, Refused, Retry
+from automq_broker.kernel.errors import ClientFault, NotMine, Refused, Retry
 from automq_broker.kernel.ids import ObjectId
+from automq_broker.kernel.regex import compiled
 from automq_broker.metadata.commands import CATCH_UP
 from automq_broker.ports import Metadata
+from automq_broker.wire.codes import ErrorCode
 
 _POLL_S = 5.0
 """The longest wait for a step in one call. It is shorter than the timeout of calls between brokers."""
@@ -40,6 +42,18 @@ class Step(IntEnum):
     """Check the objects of all brokers, and rewrite those that still hold deleted records."""
     RELEASE = 4
     """Stop using the replaced objects and the current block of object ids."""
+
+
+def topic_filter(excluded: Sequence[str]) -> Callable[[str], bool]:
+    """Return whether the records that a topic must keep are reported. Raises ClientFault for an invalid pattern.
+
+    Some topics, such as those of Kafka Streams, always have recent tombstones or start inside a batch.
+    """
+    try:
+        patterns = list(map(compiled, excluded))
+    except ValueError as wrong:
+        raise ClientFault(ErrorCode.INVALID_REQUEST, f"a pattern of excluded topics is invalid: {wrong}") from wrong
+    return lambda topic: not any(each.fullmatch(topic.encode()) for each in patterns)
 
 
 class BrokerEraser:
@@ -67,14 +81,14 @@ class BrokerEraser:
         self._cleaner = cleaner
         self._objects = objects
         self._ids = ids
-        self._wanted: tuple[int, Step] | None = None
-        self._finished: tuple[int, Step] | None = None
+        self._wanted: tuple[int, Step, Sequence[str]] | None = None
+        self._finished: tuple[int, Step, Sequence[str]] | None = None
         self._problems: list[str] = []
         self._changed = asyncio.Condition()
 
-    async def poll(self, job_id: int, step: Step) -> list[str] | None:
+    async def poll(self, job_id: int, step: Step, excluded_topics: Sequence[str]) -> list[str] | None:
         """Request a step, and return its problems, or None if it has not finished yet. The same job runs only once."""
-        job = self._wanted = job_id, step
+        job = self._wanted = job_id, step, excluded_topics
         async with self._changed:
             self._changed.notify_all()
             with contextlib.suppress(TimeoutError):
@@ -90,8 +104,8 @@ class BrokerEraser:
             assert self._wanted is not None
             job = self._wanted
             try:
-                problems = await self._run_step(job[1])
-            except (Retry, NotMine, Refused) as error:
+                problems = await self._run_step(job[1], topic_filter(job[2]))
+            except (ClientFault, Retry, NotMine, Refused) as error:
                 problems = [str(error)]
             if len(problems) > _PROBLEMS_MAX:
                 problems[_PROBLEMS_MAX:] = [f"{len(problems) - _PROBLEMS_MAX} more problems"]
@@ -99,20 +113,21 @@ class BrokerEraser:
                 self._finished, self._problems = job, problems
                 self._changed.notify_all()
 
-    async def _run_step(self, step: Step) -> list[str]:
+    async def _run_step(self, step: Step, is_reported: Callable[[str], bool]) -> list[str]:
         await self._metadata.submit(CATCH_UP)
         match step:
             case Step.CLEAN:
-                return await self._clean()
+                return await self._clean(is_reported)
             case Step.REWRITE:
                 return _described(await self._objects.erase_now())
             case Step.REWRITE_ALL:
-                return _described(await self._objects.erase_now(of_all_brokers=True)) + await self._partly_deleted()
+                left = await self._objects.erase_now(of_all_brokers=True)
+                return _described(left) + await self._partly_deleted(is_reported)
             case Step.RELEASE:
                 self._ids.give_up()
                 return []
 
-    async def _clean(self) -> list[str]:
+    async def _clean(self, is_reported: Callable[[str], bool]) -> list[str]:
         """ORDER: retention and the cleaner see only uploaded records, and only uploaded records leave the WAL."""
         end_lsn = self._appender.durable_lsn
         try:
@@ -123,16 +138,18 @@ class BrokerEraser:
         except TimeoutError:
             return [f"the WAL was not uploaded within {_UPLOAD_S_MAX:g} s; see the broker's log"]
         await self._retention.run_once()
-        problems = await self._cleaner.clean_now()
+        problems = await self._cleaner.clean_now(is_reported)
         await self._wal.erase_now()
         return problems
 
-    async def _partly_deleted(self) -> list[str]:
+    async def _partly_deleted(self, is_reported: Callable[[str], bool]) -> list[str]:
         problems, ends, state = [], await self._objects.partly_deleted(), self._metadata.state
         for stream_id, end in sorted(ends.items()):
-            if (stream := state.streams.get(stream_id)) is not None and stream.topic_id not in state.trash:
+            if (stream := state.streams.get(stream_id)) is None or stream.topic_id in state.trash:
+                continue
+            if is_reported(name := state.topics_by_id[stream.topic_id].name):
                 problems.append(
-                    f"{state.topics_by_id[stream.topic_id].name}-{stream.partition} starts inside a batch, whose deleted "
+                    f"{name}-{stream.partition} starts inside a batch, whose deleted "
                     f"records stay until all records below offset {end} are deleted"
                 )
         return problems

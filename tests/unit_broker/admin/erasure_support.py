@@ -18,14 +18,16 @@ from fakes.engine.moves_world import one_batch
 from unit_broker.engine.cleaner.cleaner_support import opened
 
 
-async def erase(life: Life, *, other_features: Sequence[str] = (features.TOPIC_VERSION,)) -> Erasure:
+async def erase(
+    life: Life, *, other_features: Sequence[str] = (features.TOPIC_VERSION,), excluded: tuple[str, ...] = ()
+) -> Erasure:
     """Run an erasure to its end. Broker 2, if it is registered, does not answer."""
     engine = life.running.engine
 
     async def send(node_id: NodeId, request: EraseStepRequest) -> EraseStepResponse:
         if node_id != engine.node_id:
             raise PeerUnavailable("connection refused")
-        problems = await engine.eraser.poll(request.job_id, Step(request.step))
+        problems = await engine.eraser.poll(request.job_id, Step(request.step), request.excluded_topics)
         return EraseStepResponse(is_finished=problems is not None, problems=problems or [])
 
     async def quorum() -> Quorum:
@@ -43,7 +45,7 @@ async def erase(life: Life, *, other_features: Sequence[str] = (features.TOPIC_V
         rng=random.Random(life.rng.random()),
     )
     engine.supervisor.start("erasure", erasure.run())
-    request = EraseRequest(erasure=uuid.UUID(int=1))
+    request = EraseRequest(erasure=uuid.UUID(int=1), exclude_topics=excluded)
     async with asyncio.timeout(300):
         while not (answer := await erasure.request(request)).is_finished:
             await asyncio.sleep(0.5)

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 from automq_broker.contract.restore import Hold
+from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.commands import ConfirmWal, NodeRecovered, NodeStopped, RegisterNode
 from automq_broker.metadata.keyspaces import RESTORE_HOLDS
@@ -173,3 +174,17 @@ async def test_a_partly_deleted_batch_fails_it_until_its_end_is_deleted() -> Non
         await life.running.engine.trimmer.advance_start(partition, 2)
         assert (await erase(life)).problems == ()
         assert await keys_with(life, b"secret") == []
+
+
+@story
+async def test_what_an_excluded_topic_must_keep_does_not_fail_it() -> None:
+    async with World().life() as life:
+        (partition,) = await opened(life, cleanup_policy="compact,delete")
+        await partition.append(records.encode_batch([records.Record(key=key, value=b"v") for key in (b"a", b"b")]))
+        await partition.append(records.encode_batch([records.Record(key=key, value=None) for key in (b"c", b"d")]))
+        await upload(life)
+        await life.running.engine.trimmer.advance_start(partition, 1)
+        assert len((await erase(life, excluded=("t.+", "other"))).problems) >= 2
+        assert (await erase(life, excluded=("other", "t"))).problems == ()
+        with pytest.raises(ClientFault, match="invalid"):
+            await erase(life, excluded=("*-changelog",))

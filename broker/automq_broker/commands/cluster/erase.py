@@ -29,8 +29,14 @@ Examples:
     is_flag=True,
     help="Wait for the result. Exits with status 3, and says why, if deleted records may remain.",
 )
+@click.option(
+    "--exclude-topics",
+    metavar="REGEX",
+    multiple=True,
+    help="Accept the records that matching topics must keep.",
+)
 @client_options
-def erase(client: AdminClient, as_json: bool, is_waiting: bool) -> None:
+def erase(client: AdminClient, as_json: bool, is_waiting: bool, exclude_topics: tuple[str, ...]) -> None:
     """Erase deleted records from the bucket and the WALs now.
 
     Brokers otherwise do this within automq.erasure.deadline.ms. The command covers purged topics, records below a
@@ -38,6 +44,8 @@ def erase(client: AdminClient, as_json: bool, is_waiting: bool) -> None:
     trash or delete restore points, but names the points that keep deleted records.
     """
     request = EraseRequest(erasure=uuid.uuid4())
+    if exclude_topics:  # brokers of earlier releases refuse a request that has this field
+        request = EraseRequest(erasure=request.erasure, exclude_topics=exclude_topics)
     controller = client.at_controller()
     answer = controller.send_request(admin.ERASE, Erasure, request)
     step, answered_at = "", time.monotonic()
@@ -54,12 +62,12 @@ def erase(client: AdminClient, as_json: bool, is_waiting: bool) -> None:
         if answer.step not in ("", step):
             step = answer.step
             click.echo(f"{step[0].upper()}{step[1:]} ...", err=True)
-    show(answer, as_json, *_summary(answer))
+    show(answer, as_json, *_summary(answer, exclude_topics))
     if answer.is_finished and answer.problems:
         raise SystemExit(DEGRADED)
 
 
-def _summary(answer: Erasure) -> list[str]:
+def _summary(answer: Erasure, exclude_topics: tuple[str, ...]) -> list[str]:
     if not answer.is_finished:
         lines = ["The erasure has started. Only `automq cluster erase --wait` reports a result."]
     elif answer.problems:
@@ -67,6 +75,8 @@ def _summary(answer: Erasure) -> list[str]:
     else:
         lines = [f"Deleted records are erased from the bucket and the WALs ({answer.objects_deleted} objects deleted)."]
         lines.append("Copies in Iceberg tables, backups and other clusters are not checked.")
+        if exclude_topics:
+            lines.append("The excluded topics may keep deleted records.")
     if answer.trashed_topics:
         unnamed = answer.trashed_topics - len(answer.trashed_names)
         names = ", ".join(answer.trashed_names) + (f" and {unnamed} more" if unnamed else "")

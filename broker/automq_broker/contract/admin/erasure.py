@@ -1,5 +1,6 @@
 """Admin API models for erasing deleted records now, instead of by the erasure deadline."""
 
+from typing import Annotated
 from uuid import UUID
 
 from pydantic import Field
@@ -11,6 +12,11 @@ class EraseRequest(Question):
     """A request to erase all records that were deleted before it. A repeated request returns the progress."""
 
     erasure: UUID = Field(description="An idempotency key. A new controller starts the erasure again.")
+    exclude_topics: tuple[Annotated[str, Field(min_length=1, max_length=1024)], ...] = Field(
+        default=(),
+        max_length=100,
+        description="Patterns of topics whose tombstones, uncompacted values and partly deleted batches are no problem.",
+    )
 
 
 class Erasure(Answer):

@@ -159,8 +159,11 @@ class Cleaner:
             return 0
         return self._period_ms() + max(0, self._clock.now_ms() - min(waiting))
 
-    async def clean_now(self) -> list[str]:
-        """Compact all uploaded records, and describe where replaced values or tombstones remain."""
+    async def clean_now(self, is_reported: Callable[[str], bool] = lambda _: True) -> list[str]:
+        """Compact all uploaded records, and describe where replaced values or tombstones remain.
+
+        `is_reported` selects the topics whose configs count as a reason. A failed pass is always described.
+        """
         async with self._one_round_at_a_time:
             await self._refresh()
             if self.progress and not self._config.is_enabled:
@@ -180,9 +183,10 @@ class Cleaner:
                 (each.partition.topic, each.partition.index): each.trail
                 for each, demand in forced
                 if each.trail is not None and each.forced is None and each.partition.log.start_offset < demand.end
+                if is_reported(each.partition.topic)
             }
             problems = [*map(_why_uncleaned, failed), *unerased.after_passes(kept)]
-            return [*problems, *map(unerased.within_min_lag, sorted(lagging))]
+            return [*problems, *map(unerased.within_min_lag, sorted(filter(is_reported, lagging)))]
 
     async def _force_now(self, progress: CleanerState) -> bool:
         """Force an urgent pass if one is needed. Return whether `min.compaction.lag.ms` lets it cover all records."""

@@ -5,16 +5,18 @@ from automq_broker.wire.schema import Array, Field, Message, NEW, NewDefault, Sc
 
 
 class EraseStepRequest(Message):
-    __slots__ = ("job_id", "step")
+    __slots__ = ("job_id", "step", "excluded_topics")
 
     def __init__(
         self,
         *,
         job_id: int = 0,
         step: int = 0,
+        excluded_topics: list[str] = NEW,
     ) -> None:
         self.job_id = job_id
         self.step = step
+        self.excluded_topics = [] if excluded_topics is NEW else excluded_topics
 
     SCHEMA = Schema(
         flexible="0+",
@@ -22,6 +24,7 @@ class EraseStepRequest(Message):
         fields=(
             Field("job_id", "int64", "0+", 0),
             Field("step", "int8", "0+", 0),
+            Field("excluded_topics", Array("string"), "0+", NewDefault(list), tag=0, tagged="0+"),
         ),
     )
 
