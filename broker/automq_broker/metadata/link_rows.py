@@ -11,6 +11,8 @@ from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 EARLIEST: Final = -1
 """The value of `Link.from_ms` that copies every record that the source still has."""
 
+_ALL: Final = ".*"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Link:
@@ -51,8 +53,14 @@ class Link:
         return _matches(self.topics, name) and not _matches(self.excluded_topics, name)
 
     def covers_group(self, group_id: str) -> bool:
-        """Whether the patterns select this consumer group."""
-        return _matches(self.groups, group_id) and not _matches(self.excluded_groups, group_id)
+        """Whether the patterns select this consumer group.
+
+        Beside narrower selections, the exclusion `.*` means all other groups, which RE2 cannot express otherwise.
+        """
+        excluded = self.excluded_groups
+        if _ALL in excluded and _ALL not in self.groups:
+            excluded = tuple(each for each in excluded if each != _ALL)
+        return _matches(self.groups, group_id) and not _matches(excluded, group_id)
 
     def names_group(self, group_id: str) -> bool:
         """Whether the patterns select or exclude this consumer group."""

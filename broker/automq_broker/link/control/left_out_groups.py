@@ -64,6 +64,7 @@ def problems(groups: Collection[str]) -> list[LinkProblem]:
     """Return one problem that names these groups, if there are any."""
     message = (
         "these groups would start here without their offsets, and skip unread records. Select them in the link "
-        f"(--groups, spec.groups), or exclude them (--exclude-groups): {listed(sorted(groups), _NAMES_MAX)}"
+        f"(--groups, spec.groups), or exclude them (--exclude-groups, where .* means all others): "
+        f"{listed(sorted(groups), _NAMES_MAX)}"
     )
     return [problem("", "GroupsLeftOut", message)] if groups else []

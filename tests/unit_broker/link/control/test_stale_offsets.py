@@ -174,6 +174,18 @@ def test_a_stopped_group_with_offsets_prevents_the_promotion_until_the_link_name
     run(scenario, World)
 
 
+def test_excluding_all_groups_keeps_those_that_the_link_selects():
+    async def scenario(world):
+        world.log.write([b"x"] * 10)
+        for name in ("g", "console-consumer-1"):
+            world.source.groups[name].commit("t", 0, 3)
+        await world.create(groups=("g",), exclude_groups=(".*",))
+        await world.promote()
+        assert (await world.delete(), world.stored(), world.stored("console-consumer-1")) == (None, {0: 3}, {})
+
+    run(scenario, World)
+
+
 def test_a_failover_names_the_groups_that_are_left_out_without_the_source_and_goes_on():
     async def scenario(world):
         await world.create()
