@@ -164,6 +164,8 @@ STORED = {
     "link-failing-steps:old": (keyspaces.LINK_FAILING_STEPS.of("old"), {"Reason": "x"}, {"Reason": "x"}),
     "link-groups-in-gaps:old": (keyspaces.LINK_GROUPS_IN_GAPS.of("old"), {"g": "x"}, {"g": "x"}),
     "link-late-commits:old": (keyspaces.LINK_LATE_COMMITS.of("old"), {"g": "x"}, {"g": "x"}),
+    "link-groups-left-out:old": (keyspaces.LINK_GROUPS_LEFT_OUT.of("old"), {"g": "x"}, {"g": "x"}),
+    "link-guarantees:old": (keyspaces.LINK_GUARANTEES.of("old"), {"t": ("a=b", "c=d")}, {"t": "a=b,c=d"}),
     "link-groups-deselected:old": (keyspaces.LINK_GROUPS_DESELECTED.of("old"), {"g": "x"}, {"g": "x"}),
 }
 

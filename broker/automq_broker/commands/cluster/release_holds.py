@@ -32,7 +32,7 @@ Examples:
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_options
 def release_holds(client: AdminClient, as_json: bool, names: tuple[str, ...], yes: bool) -> None:
-    """Start retention, links and tables after a restore or rescue.
+    """Start retention, links and tables after a recovery.
 
     The command shows what that deletes and starts, and asks first. Release links and tables only if this cluster replaces
     the original one, because they write to the same source clusters and tables.
