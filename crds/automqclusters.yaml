@@ -18,7 +18,8 @@ spec:
   versions:
   - name: v1alpha1
     served: true
-    storage: true
+    storage: false
+    deprecated: true
     schema:
       openAPIV3Schema:
         type: object
@@ -75,7 +76,12 @@ spec:
             - message: wal.s3 and relay.s3 need storage.s3; with another store, WALs and relays use the data bucket
               rule: has(self.storage.s3) || !(has(self.wal.s3) || (has(self.secondPool) && has(self.secondPool.wal.s3)) ||
                 (has(self.relay) && has(self.relay.s3)))
-            - message: 'a listener has tls: true, but security.tls names no certificate'
+            - message: 'the cluster would have no ACLs: set security.authorization to {}, or security.disableAuthorization
+                to true'
+              optionalOldSelf: true
+              rule: has(self.security.authorization) || (has(self.security.disableAuthorization) && self.security.disableAuthorization)
+                || (oldSelf.hasValue() && !has(oldSelf.value().security.authorization))
+            - message: 'a listener has tls: true, but security.tls names no certificate; `tls: {generated: {}}` is enough'
               rule: '!self.listeners.exists(l, l.tls) || (has(self.security) && has(self.security.tls))'
             - message: a listener has authentication OAuth, but security.oauth names no issuer
               rule: '!self.listeners.exists(l, has(l.authentication) && ''OAuth'' in l.authentication) || (has(self.security)
@@ -1205,8 +1211,8 @@ spec:
                 type: array
                 minItems: 1
                 maxItems: 8
-                description: The listeners that clients connect to. The default in v1alpha2 is one listener named secure,
-                  with TLS and SCRAM-SHA-512. In v1alpha1 it is one named plain, with neither.
+                description: The listeners that clients connect to. The default is one listener named secure, with TLS and
+                  SCRAM-SHA-512. In v1alpha1 it is one named plain, with neither.
                 default:
                 - name: plain
                   type: Internal
@@ -1224,6 +1230,12 @@ spec:
                   x-kubernetes-validations:
                   - message: 'clientAuthentication Tls needs tls: true'
                     rule: self.clientAuthentication == 'None' || self.tls
+                  - message: 'an external listener needs authentication, clientAuthentication or allowAnonymous: true'
+                    optionalOldSelf: true
+                    rule: self.type == 'Internal' || (self.clientAuthentication == 'Tls' || (has(self.authentication) && size(self.authentication)
+                      > 0)) || (has(self.allowAnonymous) && self.allowAnonymous) || (oldSelf.hasValue() && oldSelf.value().type
+                      == self.type && !(oldSelf.value().clientAuthentication == 'Tls' || (has(oldSelf.value().authentication)
+                      && size(oldSelf.value().authentication) > 0)))
                   - message: 'authentication Plain sends passwords unencrypted: it needs tls: true'
                     rule: '!has(self.authentication) || !(''Plain'' in self.authentication) || self.tls'
                   - message: 'authentication OAuth sends tokens unencrypted: it needs tls: true'
@@ -1317,6 +1329,10 @@ spec:
                         - Plain
                         - OAuth
                         - ServiceAccount
+                    allowAnonymous:
+                      type: boolean
+                      description: Must be true if a listener of another type than Internal has neither authentication nor
+                        clientAuthentication.
                     advertised:
                       type: object
                       description: The addresses at which external clients reach the brokers.
@@ -1427,13 +1443,16 @@ spec:
               security:
                 type: object
                 description: 'TLS certificates, OAuth and authorization. The default is `{tls: {generated: {}}, authorization:
-                  {}}` in v1alpha2, and `{}` in v1alpha1. A value replaces the whole default.'
+                  {}}`, and `{}` in v1alpha1. A value replaces the whole default, and is refused if that would drop the certificate
+                  or the ACLs.'
                 default: {}
+                x-kubernetes-validations:
+                - message: give either security.authorization or security.disableAuthorization
+                  rule: '!has(self.authorization) || !has(self.disableAuthorization) || !self.disableAuthorization'
                 properties:
                   authorization:
                     type: object
-                    description: 'Enables ACLs. `authorization: {}` is enough. If unset, every client that can connect and
-                      authenticate may do everything.'
+                    description: 'Enables ACLs. `authorization: {}` is enough. Required unless disableAuthorization is true.'
                     properties:
                       superUsers:
                         type: array
@@ -1446,6 +1465,10 @@ spec:
                           type: string
                           pattern: ^[^;]+$
                           maxLength: 256
+                  disableAuthorization:
+                    type: boolean
+                    description: Set this instead of authorization for a cluster without ACLs, in which every client may do
+                      everything.
                   tls:
                     type: object
                     description: 'The certificate of the listeners with tls: true.'
@@ -1559,7 +1582,7 @@ spec:
                     maxItems: 50
                     description: Namespaces, in addition to the operator's, from which the NetworkPolicy allows access to
                       the admin port. Include that of Prometheus. /metrics on that port shows topic and group names without
-                      a token. If unset, all namespaces have access.
+                      a token. If unset, the list is the cluster's namespace.
                     items:
                       type: string
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -3316,7 +3339,7 @@ spec:
       priority: 1
   - name: v1alpha2
     served: true
-    storage: false
+    storage: true
     schema:
       openAPIV3Schema:
         type: object
@@ -3373,7 +3396,12 @@ spec:
             - message: wal.s3 and relay.s3 need storage.s3; with another store, WALs and relays use the data bucket
               rule: has(self.storage.s3) || !(has(self.wal.s3) || (has(self.secondPool) && has(self.secondPool.wal.s3)) ||
                 (has(self.relay) && has(self.relay.s3)))
-            - message: 'a listener has tls: true, but security.tls names no certificate'
+            - message: 'the cluster would have no ACLs: set security.authorization to {}, or security.disableAuthorization
+                to true'
+              optionalOldSelf: true
+              rule: has(self.security.authorization) || (has(self.security.disableAuthorization) && self.security.disableAuthorization)
+                || (oldSelf.hasValue() && !has(oldSelf.value().security.authorization))
+            - message: 'a listener has tls: true, but security.tls names no certificate; `tls: {generated: {}}` is enough'
               rule: '!self.listeners.exists(l, l.tls) || (has(self.security) && has(self.security.tls))'
             - message: a listener has authentication OAuth, but security.oauth names no issuer
               rule: '!self.listeners.exists(l, has(l.authentication) && ''OAuth'' in l.authentication) || (has(self.security)
@@ -4503,8 +4531,8 @@ spec:
                 type: array
                 minItems: 1
                 maxItems: 8
-                description: The listeners that clients connect to. The default in v1alpha2 is one listener named secure,
-                  with TLS and SCRAM-SHA-512. In v1alpha1 it is one named plain, with neither.
+                description: The listeners that clients connect to. The default is one listener named secure, with TLS and
+                  SCRAM-SHA-512. In v1alpha1 it is one named plain, with neither.
                 default:
                 - name: secure
                   type: Internal
@@ -4524,6 +4552,12 @@ spec:
                   x-kubernetes-validations:
                   - message: 'clientAuthentication Tls needs tls: true'
                     rule: self.clientAuthentication == 'None' || self.tls
+                  - message: 'an external listener needs authentication, clientAuthentication or allowAnonymous: true'
+                    optionalOldSelf: true
+                    rule: self.type == 'Internal' || (self.clientAuthentication == 'Tls' || (has(self.authentication) && size(self.authentication)
+                      > 0)) || (has(self.allowAnonymous) && self.allowAnonymous) || (oldSelf.hasValue() && oldSelf.value().type
+                      == self.type && !(oldSelf.value().clientAuthentication == 'Tls' || (has(oldSelf.value().authentication)
+                      && size(oldSelf.value().authentication) > 0)))
                   - message: 'authentication Plain sends passwords unencrypted: it needs tls: true'
                     rule: '!has(self.authentication) || !(''Plain'' in self.authentication) || self.tls'
                   - message: 'authentication OAuth sends tokens unencrypted: it needs tls: true'
@@ -4617,6 +4651,10 @@ spec:
                         - Plain
                         - OAuth
                         - ServiceAccount
+                    allowAnonymous:
+                      type: boolean
+                      description: Must be true if a listener of another type than Internal has neither authentication nor
+                        clientAuthentication.
                     advertised:
                       type: object
                       description: The addresses at which external clients reach the brokers.
@@ -4727,7 +4765,8 @@ spec:
               security:
                 type: object
                 description: 'TLS certificates, OAuth and authorization. The default is `{tls: {generated: {}}, authorization:
-                  {}}` in v1alpha2, and `{}` in v1alpha1. A value replaces the whole default.'
+                  {}}`, and `{}` in v1alpha1. A value replaces the whole default, and is refused if that would drop the certificate
+                  or the ACLs.'
                 default:
                   authorization:
                     superUsers: []
@@ -4735,11 +4774,13 @@ spec:
                     generated:
                       authorityDays: 1825
                       certificateDays: 90
+                x-kubernetes-validations:
+                - message: give either security.authorization or security.disableAuthorization
+                  rule: '!has(self.authorization) || !has(self.disableAuthorization) || !self.disableAuthorization'
                 properties:
                   authorization:
                     type: object
-                    description: 'Enables ACLs. `authorization: {}` is enough. If unset, every client that can connect and
-                      authenticate may do everything.'
+                    description: 'Enables ACLs. `authorization: {}` is enough. Required unless disableAuthorization is true.'
                     properties:
                       superUsers:
                         type: array
@@ -4752,6 +4793,10 @@ spec:
                           type: string
                           pattern: ^[^;]+$
                           maxLength: 256
+                  disableAuthorization:
+                    type: boolean
+                    description: Set this instead of authorization for a cluster without ACLs, in which every client may do
+                      everything.
                   tls:
                     type: object
                     description: 'The certificate of the listeners with tls: true.'
@@ -4865,7 +4910,7 @@ spec:
                     maxItems: 50
                     description: Namespaces, in addition to the operator's, from which the NetworkPolicy allows access to
                       the admin port. Include that of Prometheus. /metrics on that port shows topic and group names without
-                      a token. If unset, all namespaces have access.
+                      a token. If unset, the list is the cluster's namespace.
                     items:
                       type: string
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$

@@ -18,7 +18,8 @@ spec:
   versions:
   - name: v1alpha1
     served: true
-    storage: true
+    storage: false
+    deprecated: true
     schema:
       openAPIV3Schema:
         type: object
@@ -350,7 +351,7 @@ spec:
       priority: 1
   - name: v1alpha2
     served: true
-    storage: false
+    storage: true
     schema:
       openAPIV3Schema:
         type: object

@@ -139,6 +139,13 @@ def orders_manifest(platform: Platform, kubectl: Kubectl, manifest: Callable[...
 
 
 @pytest.fixture
+def secure_manifest(orders_manifest: Manifest) -> Manifest:
+    """The same AutoMQCluster with the default listener and security: TLS, SCRAM and ACLs."""
+    spec = {key: each for key, each in orders_manifest["spec"].items() if key not in ("listeners", "security")}
+    return {**orders_manifest, "spec": spec}
+
+
+@pytest.fixture
 def attended(orders_manifest: Manifest) -> None:
     """Switch unattended failover off, so that the operator waits for proof that a node is dead."""
     orders_manifest["spec"]["failover"] = {"unattended": False}

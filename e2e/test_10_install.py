@@ -13,6 +13,7 @@ from e2e.support.brokers import status
 from e2e.support.helm import CLUSTER, OPERATOR, Helm, operator_values
 from e2e.support.platform import Platform
 from e2e.support.pods import consume, produce
+from e2e.support.shop import refusal, shell, start_application
 
 NO_STORE = "http://127.0.0.1:9"
 """An endpoint at which nothing listens in a broker's pod."""
@@ -62,15 +63,16 @@ def test_volumes_of_brokers_that_never_opened_their_wals_are_not_kept(
     assert len(kubectl.list("pvc")) == 3
 
 
-def test_the_clusters_chart_makes_the_same_cluster(
-    kubectl: Kubectl, helm: Helm, platform: Platform, manifest: Callable[..., str], orders_manifest: Manifest
+@pytest.mark.usefixtures("operator")
+def test_the_clusters_chart_refuses_an_anonymous_client_by_default(
+    kubectl: Kubectl, helm: Helm, manifest: Callable[..., str], secure_manifest: Manifest
 ) -> None:
-    kubectl.apply(manifest("client"))
-    helm.put("automq", OPERATOR, operator_values(platform, str(kubectl.namespace)))
-    helm.put("orders", CLUSTER, orders_manifest["spec"])
-    kubectl.wait("amq/orders", "condition=Ready", seconds=budgets.CLUSTER_READY)
-    kubectl.wait("pod/client", "condition=Ready", seconds=budgets.POD_RUNS)
-    produce(kubectl, kubectl.get("amq", "orders")["status"]["bootstrap"], range(100))
+    helm.put("orders", CLUSTER, secure_manifest["spec"])
+    start_application(kubectl, manifest("shop"))
+    shell(kubectl, "seq 0 99 | sh /shop/kcat.sh /users/scram -P -t numbers")
+    anonymous = f"kcat -b {status(kubectl)['bootstrap']} -L -m 2"
+    for options in ("", "-X security.protocol=SSL -X ssl.ca.location=/users/scram/ca.crt"):
+        assert "Failed to acquire metadata" in refusal(kubectl, f"{anonymous} {options}")
     helm.uninstall("orders")
     kubectl.run("wait", "statefulset", "--all", "--for=delete", "--timeout=60s", seconds=65)
 

@@ -1,4 +1,4 @@
-"""The operator chart on a real API server: its RBAC and admission policy, the uninstall check, and upgrades."""
+"""The operator chart on a real API server: its RBAC, its admission policy and the uninstall check."""
 
 import re
 from collections.abc import Callable
@@ -12,7 +12,7 @@ from e2e.cluster.kubectl import Kubectl, KubectlError
 from e2e.conftest import Orders
 from e2e.support import budgets
 from e2e.support.brokers import brokers, has_ready
-from e2e.support.helm import OPERATOR, PREVIOUS, Helm, HelmError, operator_values
+from e2e.support.helm import OPERATOR, Helm, HelmError, operator_values
 from e2e.support.platform import Platform
 from e2e.support.pods import consume, produce, roll_out, uid_of
 
@@ -196,22 +196,3 @@ def test_helm_does_not_uninstall_the_operator_while_clusters_exist(
     assert kubectl.find("deployment", "automq-operator") is None
     assert kubectl.find("lease", "automq-operator") is None
     assert kubectl.find("crd", "automqclusters.automq.io") is not None
-
-
-def test_an_upgrade_from_the_previous_chart_restarts_no_broker(
-    kubectl: Kubectl, helm: Helm, platform: Platform, orders: Orders, manifest: Callable[..., str]
-) -> None:
-    kubectl.apply(manifest("client"))
-    values = operator_values(platform, str(kubectl.namespace))
-    helm.put("automq", PREVIOUS, values)
-    kubectl.run("api-resources", "--api-group=automq.io")  # else kubectl asks for a later version that it remembers
-    bootstrap = orders()
-    kubectl.wait("pod/client", "condition=Ready", seconds=budgets.POD_RUNS)
-    produce(kubectl, bootstrap, range(100))
-    before = {pod: uid_of(kubectl, pod) for pod in brokers(kubectl)}
-
-    helm.put("automq", OPERATOR, values)
-    kubectl.run("scale", "amq/orders", "--replicas=4")
-    waiting.until(lambda: has_ready(kubectl, 4), "four brokers are healthy", seconds=budgets.SCALED)
-    assert {pod: uid_of(kubectl, pod) for pod in before} == before
-    assert consume(kubectl, bootstrap) == list(range(100))

@@ -10,7 +10,7 @@ from e2e.cluster.kubectl import Kubectl, KubectlError, Manifest
 from e2e.conftest import Figure, merged
 from e2e.support import budgets
 from e2e.support.brokers import brokers, scale, starts, status
-from e2e.support.shop import SECURE, numbers, open_shop, refusal, secret, shell
+from e2e.support.shop import numbers, open_shop, refusal, secret, shell
 
 pytestmark = pytest.mark.usefixtures("operator")
 
@@ -20,24 +20,25 @@ LISTENERS = [
 ]
 
 
-def test_a_cluster_keeps_its_defaults_in_whichever_version_it_is_applied_again(
-    kubectl: Kubectl, orders_manifest: Manifest
+def test_the_deprecated_version_neither_creates_an_open_cluster_nor_opens_a_stored_one(
+    kubectl: Kubectl, secure_manifest: Manifest
 ) -> None:
-    old = merged(dict(orders_manifest), {"spec": {"paused": True}})
-    for first, then, listener in ((old, old | SECURE, "plain"), (old | SECURE, old, "secure")):
-        kubectl.apply(first)
-        kubectl.apply(then)
-        kubectl.patch("amq", "orders", {"spec": {"brokers": {"replicas": 2}}})
-        spec = kubectl.get("amq", "orders")["spec"]
-        assert [each["name"] for each in spec["listeners"]] == [listener]
-        assert ("authorization" in spec["security"]) == (listener == "secure")
-        kubectl.run("delete", "amq", "orders", seconds=budgets.CLUSTER_ENDED)
+    paused = merged(dict(secure_manifest), {"spec": {"paused": True}})
+    deprecated = paused | {"apiVersion": "automq.io/v1alpha1"}
+    with pytest.raises(KubectlError, match="would have no ACLs"):
+        kubectl.apply(deprecated)
+    kubectl.apply(paused)
+    kubectl.apply(deprecated)
+    with pytest.raises(KubectlError, match="would have no ACLs"):
+        kubectl.patch("amq", "orders", {"spec": {"security": {"authorization": None}}})
+    spec = kubectl.get("amq", "orders")["spec"]
+    assert ([each["name"] for each in spec["listeners"]], "authorization" in spec["security"]) == (["secure"], True)
 
 
 def test_default_cluster_admits_only_its_users_and_revokes_acls_within_seconds(
-    kubectl: Kubectl, orders_manifest: Manifest, manifest: Callable[..., str], figure: Figure
+    kubectl: Kubectl, secure_manifest: Manifest, manifest: Callable[..., str], figure: Figure
 ) -> None:
-    open_shop(kubectl, merged(dict(orders_manifest), {"spec": {"brokers": {"replicas": 1}}}), manifest("shop"))
+    open_shop(kubectl, merged(dict(secure_manifest), {"spec": {"brokers": {"replicas": 1}}}), manifest("shop"))
     write = "seq 0 99 | sh /shop/kcat.sh /users/scram -P -t numbers"
     shell(kubectl, write)
     assert numbers(kubectl) == list(range(100))
@@ -67,11 +68,11 @@ def test_default_cluster_admits_only_its_users_and_revokes_acls_within_seconds(
 
 
 def test_ca_certificates_passwords_and_broker_secret_rotate_while_clients_write(
-    kubectl: Kubectl, orders_manifest: Manifest, manifest: Callable[..., str]
+    kubectl: Kubectl, secure_manifest: Manifest, manifest: Callable[..., str]
 ) -> None:
     open_shop(
         kubectl,
-        merged(dict(orders_manifest), {"spec": {"brokers": {"replicas": 2}, "listeners": LISTENERS}}),
+        merged(dict(secure_manifest), {"spec": {"brokers": {"replicas": 2}, "listeners": LISTENERS}}),
         manifest("shop"),
     )
     eventually(lambda: not refusal(kubectl, "test -e /users/mutual/tls.key"), "the user has a certificate")

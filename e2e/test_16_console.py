@@ -18,12 +18,12 @@ HOST = "kafka.example.com"
 
 
 def test_users_of_a_closed_cluster_sign_in_through_the_gateway(
-    kubectl: Kubectl, helm: Helm, platform: Platform, orders_manifest: Manifest, manifest: Callable[..., str]
+    kubectl: Kubectl, helm: Helm, platform: Platform, secure_manifest: Manifest, manifest: Callable[..., str]
 ) -> None:
     console = {"replicas": 1, "console": {"enabled": True, "ingress": {"host": HOST}}}
     helm.put("automq", OPERATOR, operator_values(platform, str(kubectl.namespace)) | console)
     brokers = {"replicas": 1, "config": {"automq.console.mode": "login"}}
-    kubectl.apply(merged(dict(orders_manifest), {"apiVersion": "automq.io/v1alpha2", "spec": {"brokers": brokers}}))
+    kubectl.apply(merged(dict(secure_manifest), {"spec": {"brokers": brokers}}))
     kubectl.wait("amq/orders", "condition=Ready", seconds=budgets.CLUSTER_READY)
     scale(kubectl, 2)
     kubectl.apply(manifest("shop"))

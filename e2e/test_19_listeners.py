@@ -15,7 +15,7 @@ pytestmark = pytest.mark.usefixtures("machines", "operator")
 
 TLS: Manifest = {"tls": {"generated": {}}}
 ADVERTISED = {"bootstrapHost": "bootstrap.kafka.test", "hostTemplate": "b{nodeId}.kafka.test", "port": gateway.PORT}
-PUBLIC = {"name": "public", "port": 9094, "tls": True}
+PUBLIC = {"name": "public", "port": 9094, "tls": True, "allowAnonymous": True}
 ROUTED = PUBLIC | {
     "type": "TLSRoute",
     "parentRefs": [{"name": "edge", "sectionName": "kafka"}],

@@ -104,7 +104,8 @@ def test_a_corrected_address_restarts_every_broker_once(
 ) -> None:
     def listeners(domain: str) -> list[dict[str, Any]]:
         advertised = {"hostTemplate": f"b{{nodeId}}.{domain}"}
-        return [{"name": "plain"}, {"name": "outside", "type": "NodePort", "port": 9094, "advertised": advertised}]
+        outside = {"name": "outside", "type": "NodePort", "port": 9094, "allowAnonymous": True}
+        return [{"name": "plain"}, outside | {"advertised": advertised}]
 
     clients = load(orders(listeners=listeners("mistyped.invalid")))
     roll(kubectl, clients, {"listeners": listeners("kafka.invalid")}, "address corrected", figure)

@@ -46,6 +46,11 @@ NEVER: dict[str, tuple[Change, str]] = {
         {"listeners": [{"name": "outside", "type": "NodePort", "port": 9094}]},
         "needs advertised.hostTemplate",
     ),
+    "an external listener without a login": (
+        {"listeners": [{"name": "outside", "type": "LoadBalancer"}]},
+        "an external listener needs authentication",
+    ),
+    "no ACLs without saying so": ({"security": {"disableAuthorization": False}}, "would have no ACLs"),
     "a mistyped placeholder": (
         {"listeners": [{"name": "outside", "type": "NodePort", "advertised": {"hostTemplate": "b{nodeid}.invalid"}}]},
         "hostTemplate gives no host name",
@@ -170,7 +175,7 @@ def test_invalid_resource_of_an_older_crd_is_reported_and_its_neighbour_reconcil
 def older_definition(cluster: Kubectl) -> Iterator[None]:
     """Install a CRD that does not validate quantities, as older releases had."""
     name = "automqclusters.automq.io"
-    path = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/brokers/properties/resources/properties"
+    path = "/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties/brokers/properties/resources/properties"
     amounts: Any = cluster.get("crd", name)
     for key in path.split("/")[1:]:
         amounts = amounts[int(key) if key.isdigit() else key]

@@ -34,10 +34,10 @@ def shop(platform: Platform, kubectl: Kubectl, helm: Helm) -> Iterator[Kubectl]:
 
 
 def test_an_application_in_a_second_namespace_rotates_its_password_and_loses_no_record(
-    kubectl: Kubectl, shop: Kubectl, orders_manifest: Manifest, manifest: Callable[..., str]
+    kubectl: Kubectl, shop: Kubectl, secure_manifest: Manifest, manifest: Callable[..., str]
 ) -> None:
-    secure = {"apiVersion": "automq.io/v1alpha2", "spec": {"brokers": {"replicas": 2}}}
-    kubectl.apply(merged(dict(orders_manifest), secure), READER)
+    secure = {"spec": {"brokers": {"replicas": 2}}}
+    kubectl.apply(merged(dict(secure_manifest), secure), READER)
     kubectl.wait("amq/orders", "condition=Ready", seconds=budgets.CLUSTER_READY)
     before = starts(kubectl)
     shop.apply(manifest("application", cluster_namespace=str(kubectl.namespace)))

@@ -28,11 +28,12 @@ USER = {
 
 
 @pytest.fixture
-def clusters(kubectl: Kubectl, orders_manifest: Manifest) -> Iterator[None]:
+def clusters(kubectl: Kubectl, orders_manifest: Manifest, secure_manifest: Manifest) -> Iterator[None]:
     """Two clusters of one broker: `old` with TLS, SCRAM and ACLs, and `orders`. A failed test shows the link's state."""
-    small = merged(dict(orders_manifest), {"spec": {"zones": [], "brokers": {"replicas": 1}}})
+    size = {"zones": [], "brokers": {"replicas": 1}}
+    small = merged(dict(orders_manifest), {"spec": size})
     prefix = {"storage": {"s3": {"prefix": f"{small['spec']['storage']['s3']['prefix']}-old"}}}
-    old = merged(small, {"apiVersion": "automq.io/v1alpha2", "metadata": {"name": "old"}, "spec": prefix})
+    old = merged(dict(secure_manifest), {"metadata": {"name": "old"}, "spec": size | prefix})
     kubectl.apply(small, old, USER)
     for each in ("amq/orders", "amq/old", "amqu/link"):
         kubectl.wait(each, "condition=Ready", seconds=budgets.CLUSTER_READY)

@@ -23,10 +23,10 @@ METRICS = "import urllib.request; print(urllib.request.urlopen('http://{}:9647/m
 
 
 @pytest.fixture
-def tables(kubectl: Kubectl, orders_manifest: Manifest, manifest: Callable[..., str]) -> Iterator[dict[str, Any]]:
+def tables(kubectl: Kubectl, secure_manifest: Manifest, manifest: Callable[..., str]) -> Iterator[dict[str, Any]]:
     """A value for spec.tables with an empty warehouse, once a cluster of one broker with TLS, SCRAM and ACLs is ready."""
-    small = {"apiVersion": "automq.io/v1alpha2", "spec": {"zones": [], "brokers": {"replicas": 1}}}
-    kubectl.apply(merged(dict(orders_manifest), small), manifest("tables"))
+    small = {"spec": {"zones": [], "brokers": {"replicas": 1}}}
+    kubectl.apply(merged(dict(secure_manifest), small), manifest("tables"))
     local.load(images.tables())
     client("s3tables", S3).create_table_bucket(name=kubectl.namespace)
     for each in ("amq/orders", "amqt/numbers", "amqu/producer"):

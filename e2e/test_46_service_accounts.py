@@ -37,7 +37,7 @@ CLIENTS = {
 def test_java_and_librdkafka_log_in_with_a_projected_token_through_its_rotation(
     kubectl: Kubectl,
     shop: Kubectl,  # noqa: F811
-    orders_manifest: Manifest,
+    secure_manifest: Manifest,
     manifest: Callable[..., str],
     tmp_path: Path,
 ) -> None:
@@ -47,7 +47,7 @@ def test_java_and_librdkafka_log_in_with_a_projected_token_through_its_rotation(
         "listeners": [{"name": "secure", "tls": True, "authentication": ["ScramSha512", "ServiceAccount"]}],
         "applicationNamespaces": [{"name": shop.namespace, **prefixes}],
     }
-    cluster = merged(dict(orders_manifest), {"apiVersion": "automq.io/v1alpha2", "spec": spec})
+    cluster = merged(dict(secure_manifest), {"spec": spec})
     with pytest.raises(KubectlError, match=r"ServiceAccount needs security\.authorization"):
         kubectl.apply(merged(cluster, {"spec": {"security": {"tls": {"generated": {}}}}}))
     kubectl.apply(cluster)

@@ -69,9 +69,9 @@ def run_in_one_shell(steps: dict[str, str], kubectl: Kubectl, folder: Path) -> d
 
 
 def test_every_step_of_the_page_passes(
-    kubectl: Kubectl, orders_manifest: Manifest, figure: Figure, tmp_path: Path
+    kubectl: Kubectl, secure_manifest: Manifest, figure: Figure, tmp_path: Path
 ) -> None:
-    kubectl.apply({**orders_manifest, "apiVersion": "automq.io/v1alpha2"})  # with TLS, logins and ACLs
+    kubectl.apply(secure_manifest)
     operators(kubectl, 2)  # the chart's default: the stopped instance may run one of them
     kubectl.wait("amq/orders", "condition=Ready", seconds=budgets.CLUSTER_READY)
     assert len(brokers(kubectl)) == 3

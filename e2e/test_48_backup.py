@@ -11,7 +11,7 @@ from e2e.cluster.kubectl import Kubectl, Manifest
 from e2e.conftest import Figure, merged
 from e2e.support import budgets
 from e2e.support.brokers import condition, status
-from e2e.support.shop import SECURE, numbers, open_shop, refusal, secret, shell
+from e2e.support.shop import numbers, open_shop, refusal, secret, shell
 
 pytestmark = pytest.mark.usefixtures("machines", "operator")
 
@@ -19,12 +19,12 @@ RECORDS = 5000
 
 
 def test_scheduled_backup_restores_records_and_logins_after_the_bucket_is_deleted(
-    kubectl: Kubectl, orders_manifest: Manifest, manifest: Callable[..., str], figure: Figure
+    kubectl: Kubectl, secure_manifest: Manifest, manifest: Callable[..., str], figure: Figure
 ) -> None:
-    store, given = client("s3", S3), orders_manifest["spec"]["storage"]["s3"]
+    store, given = client("s3", S3), secure_manifest["spec"]["storage"]["s3"]
     lost = f"{kubectl.namespace}-lost"
     store.create_bucket(Bucket=lost)
-    cluster = merged(dict(orders_manifest), {"spec": {"brokers": {"replicas": 2}}})
+    cluster = merged(dict(secure_manifest), {"spec": {"brokers": {"replicas": 2}}})
     target = {"s3": given | {"prefix": f"{given['prefix']}-backups"}}
     open_shop(kubectl, merged(cluster, {"spec": {"storage": {"s3": {"bucket": lost}}}}), manifest("shop"))
     shell(kubectl, f"seq 0 {RECORDS - 1} | sh /shop/kcat.sh /users/scram -P -t numbers")
@@ -49,7 +49,7 @@ def test_scheduled_backup_restores_records_and_logins_after_the_bucket_is_delete
     kubectl.run("delete", "pod", "shop", seconds=budgets.POD_RUNS)
 
     began = time.monotonic()
-    kubectl.apply(merged(cluster, {"spec": {"restore": {"source": target}}}) | SECURE)
+    kubectl.apply(merged(cluster, {"spec": {"restore": {"source": target}}}))
     kubectl.wait("amq/orders", "condition=Ready", seconds=budgets.RESTORED + budgets.RECREATED_READY)
     figure("AutoMQCluster with spec.restore applied -> Ready", time.monotonic() - began)
     restored = status(kubectl)["restore"]

@@ -33,9 +33,9 @@ print(json.dumps([response.status, json.load(response)]))
 
 
 @pytest.mark.usefixtures("operator")
-def test_a_user_registers_and_reads_a_schema_with_its_secret(kubectl: Kubectl, orders_manifest: Manifest) -> None:
+def test_a_user_registers_and_reads_a_schema_with_its_secret(kubectl: Kubectl, secure_manifest: Manifest) -> None:
     spec = {"brokers": {"replicas": 2}, "schemaRegistry": {"enabled": True}}
-    kubectl.apply(merged(dict(orders_manifest), {"apiVersion": "automq.io/v1alpha2", "spec": spec}), USER)
+    kubectl.apply(merged(dict(secure_manifest), {"spec": spec}), USER)
     for each in ("amq/orders", "amqu/shop"):
         kubectl.wait(each, "condition=Ready", seconds=budgets.CLUSTER_READY)
     secret = {key: base64.b64decode(value).decode() for key, value in kubectl.get("secret", "shop")["data"].items()}

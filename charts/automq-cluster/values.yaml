@@ -11,12 +11,14 @@
 #   backup: {schedule: "0 2 * * *", keep: 7, target: {s3: {bucket: backups, prefix: orders}}}
 #   autoscaling: {mode: Watermark, minReplicas: 3, maxReplicas: 12}
 #   security: {tls: {issuerRef: {name: company-ca, kind: ClusterIssuer}}, authorization: {}}
+#
+# By default, the cluster has TLS, SCRAM and ACLs. These values give a cluster in which everyone may do everything:
+#
+#   listeners: [{name: plain}]
+#   security: {disableAuthorization: true}
 
 # -- Name of the cluster. If empty, the release's name is used.
 nameOverride: ""
-# -- Whether a new cluster gets TLS, SCRAM and ACLs if `listeners` and `security` are not set (API version v1alpha2).
-# Set it to true. The default is false so that existing values keep their meaning.
-secureDefaults: false
 # -- Additional annotations of the AutoMQCluster.
 annotations: {}
 # -- Additional labels of the AutoMQCluster.

@@ -3,13 +3,13 @@ apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata: {name: orders}
 spec:
-  scaleTargetRef: {apiVersion: automq.io/v1alpha1, kind: AutoMQCluster, name: orders}
+  scaleTargetRef: {apiVersion: automq.io/v1alpha2, kind: AutoMQCluster, name: orders}
   minReplicas: 3
   maxReplicas: 4
   metrics:
     - type: Object
       object:
-        describedObject: {apiVersion: automq.io/v1alpha1, kind: AutoMQCluster, name: orders}
+        describedObject: {apiVersion: automq.io/v1alpha2, kind: AutoMQCluster, name: orders}
         metric: {name: utilisation}
         target: {type: Value, value: "50"}
   behavior:

@@ -1,4 +1,4 @@
-# The cluster of most tests: three brokers, and a bucket beside Kubernetes.
+# The cluster of most tests: three brokers that admit every client, and a bucket beside Kubernetes.
 apiVersion: v1
 kind: Secret
 metadata: {name: s3}
@@ -8,7 +8,7 @@ stringData:
     aws_access_key_id = $access_key
     aws_secret_access_key = $secret_key
 ---
-apiVersion: automq.io/v1alpha1
+apiVersion: automq.io/v1alpha2
 kind: AutoMQCluster
 metadata: {name: orders}
 spec:
@@ -23,5 +23,7 @@ spec:
       endpoint: $endpoint
       pathStyle: true
       credentialsSecret: {name: s3}
+  listeners: [{name: plain}]
+  security: {disableAuthorization: true}
   deletionPolicy: Delete
   wal: {type: EBS, storageClassName: $storage_class, size: 2Gi}

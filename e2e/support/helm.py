@@ -13,7 +13,9 @@ from e2e.support.platform import Platform
 
 OPERATOR = ROOT / "charts" / "automq-operator"
 CLUSTER = ROOT / "charts" / "automq-cluster"
-PREVIOUS = ROOT / "tests" / "charts" / "golden" / "automq-operator-0.1.0.tgz"
+RELEASED_OPERATOR = ROOT / "e2e" / "charts" / "automq-operator.tgz"
+RELEASED_CLUSTER = ROOT / "e2e" / "charts" / "automq-cluster.tgz"
+"""The charts of the last release (304ba549), from `helm package`."""
 CALL_SECONDS = 180.0
 
 Values = dict[str, Any]

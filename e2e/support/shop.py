@@ -6,12 +6,15 @@ from e2e.cluster import waiting
 from e2e.cluster.kubectl import Kubectl, KubectlError, Manifest
 from e2e.support import budgets
 
-SECURE = {"apiVersion": "automq.io/v1alpha2"}
-
 
 def open_shop(kubectl: Kubectl, cluster: Manifest, shop: str) -> None:
-    """Create the cluster with secure defaults and the application, and wait until the application can log in."""
-    kubectl.apply({**cluster, **SECURE})
+    """Create the cluster and the application, and wait until the application can log in."""
+    kubectl.apply(cluster)
+    start_application(kubectl, shop)
+
+
+def start_application(kubectl: Kubectl, shop: str) -> None:
+    """Wait for the cluster, create the application, and wait until it can log in."""
     kubectl.wait("amq/orders", "condition=Ready", seconds=budgets.CLUSTER_READY)
     kubectl.apply(shop)
     for each in ("amqt/numbers", "amqu/scram", "pod/shop"):

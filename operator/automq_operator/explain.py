@@ -31,7 +31,7 @@ from automq_operator.report.log_lines import describe
 from automq_operator.report.remedies import how_to_delete
 from automq_operator.run import platform_of
 from automq_operator.settings import Settings
-from automq_operator.spec import GROUP, SECURE_VERSION, secure_defaults
+from automq_operator.spec import GROUP, VERSION, secure_defaults
 from automq_operator.world import World
 
 _FINALIZERS: Final = ((kube.TOPIC, names.TOPIC_FINALIZER), (kube.USER, names.USER_FINALIZER))
@@ -56,7 +56,7 @@ def resource_of(text: bytes) -> dict[str, Any]:
     if not isinstance(metadata, dict) or not metadata.get("name") or not isinstance(spec, dict):
         raise UnreadableError("its AutoMQCluster has no metadata.name, or no spec")
     resource: dict[str, Any] = found[0]
-    if resource.get("apiVersion") == f"{GROUP}/{SECURE_VERSION}":
+    if resource.get("apiVersion") == f"{GROUP}/{VERSION}":
         resource["spec"] = secure_defaults() | spec
     return resource
 

@@ -51,10 +51,10 @@ TLS_ROUTE: Final = Kind("gateway.networking.k8s.io/v1", "TLSRoute", "tlsroutes")
 TLS_ROUTE_VERSIONS: Final = (TLS_ROUTE, Kind("gateway.networking.k8s.io/v1alpha2", "TLSRoute", "tlsroutes"))
 """In order of preference. The Gateway API serves v1 from 1.5 on, and v1alpha2 in its experimental channel before that."""
 AUTOSCALER: Final = Kind("autoscaling/v2", "HorizontalPodAutoscaler", "horizontalpodautoscalers")
-CLUSTER: Final = Kind("automq.io/v1alpha1", "AutoMQCluster", "automqclusters")
-TOPIC: Final = Kind("automq.io/v1alpha1", "AutoMQTopic", "automqtopics")
-USER: Final = Kind("automq.io/v1alpha1", "AutoMQUser", "automqusers")
-LINK: Final = Kind("automq.io/v1alpha1", "AutoMQLink", "automqlinks")
+CLUSTER: Final = Kind("automq.io/v1alpha2", "AutoMQCluster", "automqclusters")
+TOPIC: Final = Kind("automq.io/v1alpha2", "AutoMQTopic", "automqtopics")
+USER: Final = Kind("automq.io/v1alpha2", "AutoMQUser", "automqusers")
+LINK: Final = Kind("automq.io/v1alpha2", "AutoMQLink", "automqlinks")
 
 ENTITY_KINDS: Final = (TOPIC, USER, LINK)
 """The entity kinds: custom resources that describe something inside a cluster, and name that cluster in a label."""

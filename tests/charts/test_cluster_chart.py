@@ -1,5 +1,6 @@
 """The cluster chart: its resource passes admission and reflects the values, and invalid values are refused."""
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -8,7 +9,7 @@ import yaml
 from automq_operator.spec import AutoMQClusterSpec
 from charts.lookups import resources, serving
 from charts.rendering import CLUSTER, KUBERNETES, OPERATOR, RenderError, helm_3, notes, objects, one, render, run
-from fakes.kubernetes.admission import admit
+from fakes.kubernetes.admission import admit, with_defaults
 
 Object = dict[str, Any]
 BUCKET: Object = {"storage": {"s3": {"bucket": "orders-kafka"}}}
@@ -55,6 +56,18 @@ WIDE: Object = {
 }  # fmt: skip
 
 
+def upgraded(live: Object, values: Object, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Object:
+    """Return the resource that an upgrade renders while the API server has `live`."""
+
+    def answer(path: str) -> Object:
+        is_cluster = path.endswith("/namespaces/kafka/automqclusters/orders")
+        return live if is_cluster else resources("automq.io/v1alpha2", "automqclusters", "AutoMQCluster")
+
+    command = [helm_3(), "template", "orders", str(CLUSTER), "--namespace=kafka", "--is-upgrade", "--dry-run=server"]
+    with serving(answer, tmp_path, monkeypatch):
+        return yaml.safe_load(run(*command, "--kube-version", KUBERNETES, "--values=-", text=json.dumps(values)))
+
+
 def test_bucket_is_the_only_required_value() -> None:
     (made,) = objects(CLUSTER, BUCKET)
     assert (made["kind"], made["metadata"]["name"], made["metadata"]["namespace"]) == (
@@ -89,17 +102,11 @@ def test_chart_leaves_replicas_alone_when_an_autoscaler_sets_them() -> None:
 def test_an_upgrade_keeps_scaled_replicas_unless_the_value_changes(
     recorded, given, rendered, tmp_path, monkeypatch
 ) -> None:
-    def answer(path: str) -> Object:
-        if not path.endswith("/namespaces/kafka/automqclusters/orders"):
-            return resources("automq.io/v1alpha1", "automqclusters", "AutoMQCluster")
-        metadata = {"name": "orders"} | ({"annotations": {"automq.io/chart-replicas": recorded}} if recorded else {})
-        kind = {"apiVersion": "automq.io/v1alpha1", "kind": "AutoMQCluster"}
-        return kind | {"metadata": metadata, "spec": {"brokers": {"replicas": 5}}}
-
-    command = [helm_3(), "template", "orders", str(CLUSTER), "--namespace=kafka", "--is-upgrade", "--dry-run=server"]
-    values = yaml.safe_dump(BUCKET | {"brokers": {"replicas": given}})
-    with serving(answer, tmp_path, monkeypatch):
-        made = yaml.safe_load(run(*command, "--kube-version", KUBERNETES, "--values=-", text=values))
+    live, _ = admit(one(objects(CLUSTER, BUCKET | {"brokers": {"replicas": 5}}), "AutoMQCluster"))
+    live["metadata"] = {"name": "orders"} | (
+        {"annotations": {"automq.io/chart-replicas": recorded}} if recorded else {}
+    )
+    made = upgraded(live, BUCKET | {"brokers": {"replicas": given}}, tmp_path, monkeypatch)
     assert made["spec"]["brokers"].get("replicas") == rendered
     assert made["metadata"].get("annotations") == (given and {"automq.io/chart-replicas": str(given)})
 
@@ -173,7 +180,38 @@ def test_the_operators_notes_hold_a_first_cluster_that_is_admitted(tmp_path: Pat
     assert "monitoring.prometheusRule" in reported
 
 
-@pytest.mark.parametrize(("values", "is_closed"), [({}, False), ({"secureDefaults": True}, True)])
-def test_secure_defaults_are_opt_in_and_older_values_keep_their_meaning(values: Object, is_closed: bool) -> None:
+@pytest.mark.parametrize("values", [{}, {"secureDefaults": False}, {"secureDefaults": True}])
+def test_a_new_cluster_has_tls_a_login_and_acls(values: Object) -> None:
     stored, problems = admit(one(objects(CLUSTER, BUCKET | values), "AutoMQCluster"))
-    assert (problems, "authorization" in stored["spec"]["security"]) == ([], is_closed)
+    assert (problems, "authorization" in stored["spec"]["security"]) == ([], True)
+    assert [(each["tls"], each["authentication"]) for each in stored["spec"]["listeners"]] == [(True, ["ScramSha512"])]
+
+
+def test_an_open_cluster_needs_values_that_say_so_and_gets_a_warning(tmp_path: Path) -> None:
+    values = BUCKET | {"listeners": [{"name": "plain"}], "security": {"disableAuthorization": True}}
+    stored, problems = admit(one(objects(CLUSTER, values), "AutoMQCluster"))
+    assert (problems, "authorization" in stored["spec"]["security"]) == ([], False)
+    assert "WARNING: this cluster has no ACLs" in notes(CLUSTER, values, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("given", "missing"),
+    [
+        ({}, {"listeners", "security"}),
+        ({"listeners": [{"name": "scram", "authentication": ["ScramSha512"]}]}, {"security"}),
+        ({"listeners": [{"name": "outside", "type": "LoadBalancer"}]}, {"security"}),
+        ({"security": {"authorization": {}}}, {"listeners"}),
+    ],
+    ids=["open", "a login without ACLs", "an anonymous external listener", "ACLs without a login"],
+)
+def test_an_upgrade_stops_and_names_the_values_that_keep_a_cluster_as_it_is(given, missing, tmp_path, monkeypatch):
+    resource = {"apiVersion": "automq.io/v1alpha1", "kind": "AutoMQCluster", "metadata": {"name": "orders"}}
+    live = with_defaults(resource | {"spec": BUCKET | given}) | {"apiVersion": "automq.io/v1alpha2"}
+    with pytest.raises(RenderError, match="add these values") as refused:
+        upgraded(live, BUCKET | given, tmp_path, monkeypatch)
+    named = json.loads(str(refused.value).partition("add these values: ")[2].splitlines()[0])
+    assert named.keys() == missing
+
+    replaced, problems = admit(upgraded(live, BUCKET | given | named, tmp_path, monkeypatch), live)
+    replaced["spec"]["security"].pop("disableAuthorization", None)
+    assert (replaced["spec"], problems) == (live["spec"], [])

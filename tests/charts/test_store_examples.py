@@ -25,7 +25,7 @@ def test_the_crd_and_the_chart_accept_the_cluster(folder, bucket, tmp_path):
     stored, problems = admit(given)
     assert problems == []
     assert all(each.tls and each.authentication for each in AutoMQClusterSpec.model_validate(stored["spec"]).listeners)
-    values = given["spec"] | {"secureDefaults": True}
+    values = given["spec"]
     assert one(objects(CLUSTER, values), "AutoMQCluster")["spec"] == given["spec"]
     assert f"Its data stays in the bucket {bucket}," in notes(CLUSTER, values, tmp_path)
 

@@ -9,7 +9,7 @@ import pytest
 from charts.lookups import resources, serving
 from charts.rendering import KUBERNETES, OPERATOR, RenderError, helm_3, run
 
-KIND = "automq.io/v1alpha1/AutoMQCluster"
+KIND = "automq.io/v1alpha2/AutoMQCluster"
 WATCHED = "AUTOMQ_OPERATOR_WATCH_NAMESPACES"
 
 
@@ -18,8 +18,8 @@ def answer(path: str, watched: str) -> dict[str, Any]:
     match path.strip("/").split("/"):
         case ["apis", "apps", "v1"]:
             return resources("apps/v1", "deployments", "Deployment")
-        case ["apis", "automq.io", "v1alpha1"]:
-            return resources("automq.io/v1alpha1", "automqclusters", "AutoMQCluster")
+        case ["apis", "automq.io", "v1alpha2"]:
+            return resources("automq.io/v1alpha2", "automqclusters", "AutoMQCluster")
         case [*_, "deployments", name]:
             container = {"name": "operator", "env": [{"name": WATCHED} | ({"value": watched} if watched else {})]}
             spec = {"template": {"spec": {"containers": [container]}}}
@@ -27,7 +27,7 @@ def answer(path: str, watched: str) -> dict[str, Any]:
         case [*before, "automqclusters"]:
             asked = [before[-1]] if "namespaces" in before else ["lab", "shop"]
             found = [{"metadata": {"namespace": each, "name": "orders"}} for each in asked if each in ("lab", "shop")]
-            kind = {"apiVersion": "automq.io/v1alpha1", "kind": "AutoMQCluster"}
+            kind = {"apiVersion": "automq.io/v1alpha2", "kind": "AutoMQCluster"}
             return kind | {"kind": "AutoMQClusterList", "metadata": {}, "items": [kind | each for each in found]}
     raise AssertionError(path)
 

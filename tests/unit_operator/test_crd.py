@@ -1,22 +1,20 @@
 """The AutoMQCluster CRD: defaults, validation messages, and that the operator can parse what is stored."""
 
-import json
 from typing import Any
 
 import pytest
-from automq_operator.explain import resource_of
 from automq_operator.spec import AutoMQClusterSpec
-from fakes.kubernetes.admission import admit, broken_rules, definition, schema
+from fakes.kubernetes.admission import admit, broken_rules, definition, opened, schema
 
 
 def resource(**spec: Any) -> dict[str, Any]:
-    """Return a minimal resource with these changes to its spec."""
+    """Return a minimal, open resource with these changes to its spec."""
     base = {"storage": {"s3": {"bucket": "orders-kafka", "region": "eu-central-1"}}}
     return {
-        "apiVersion": "automq.io/v1alpha1",
+        "apiVersion": "automq.io/v1alpha2",
         "kind": "AutoMQCluster",
         "metadata": {"name": "orders"},
-        "spec": base | spec,
+        "spec": opened(base | spec),
     }
 
 
@@ -223,26 +221,6 @@ def test_kubectl_scale_is_refused_while_the_watermark_decides_and_taken_otherwis
     )
     assert refusals(resource(), brokers={"replicas": 5}) == []
     assert refusals(resource(**watermark), brokers={"replicas": 5}) == [], "the mode may be left with a number at once"
-
-
-SECURE = {"apiVersion": "automq.io/v1alpha2"}
-
-
-def test_new_api_version_is_secure_by_default() -> None:
-    stored, problems = admit(resource() | SECURE)
-    spec = AutoMQClusterSpec.model_validate(stored["spec"])
-    assert problems == []
-    assert [(each.tls, each.authentication) for each in spec.listeners] == [(True, ["ScramSha512"])]
-    assert stored["spec"]["security"]["authorization"] == {"superUsers": []}
-    assert AutoMQClusterSpec.model_validate(resource_of(json.dumps(resource() | SECURE).encode())["spec"]) == spec
-    opened = resource(listeners=[{"name": "plain"}], security={}) | SECURE
-    assert admit(opened)[0]["spec"] == admit(resource())[0]["spec"]
-
-
-@pytest.mark.parametrize(("made", "changed"), [("v1alpha1", "v1alpha2"), ("v1alpha2", "v1alpha1")])
-def test_a_stored_cluster_keeps_what_it_has_in_whichever_version_it_is_changed(made: str, changed: str) -> None:
-    stored, _ = admit(resource() | {"apiVersion": f"automq.io/{made}"})
-    assert admit(stored | {"apiVersion": f"automq.io/{changed}"}, stored)[0]["spec"] == stored["spec"]
 
 
 def test_the_admin_listener_may_be_declared_plain() -> None:

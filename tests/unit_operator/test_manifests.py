@@ -316,14 +316,14 @@ def test_broker_verifies_tokens_against_the_issuer_in_the_resource(tmp_path: Pat
     assert [f"{mount['mountPath']}/{each['path']}" for each in volume["secret"]["items"]] == [read.ca_file]
 
 
-@pytest.mark.parametrize("given", [[], ["monitoring"]])
-def test_the_admin_port_is_closed_to_other_namespaces_and_never_to_the_operator(given: list[str]) -> None:
+@pytest.mark.parametrize(("given", "admitted"), [(None, ["shop"]), ([], []), (["monitoring"], ["monitoring"])])
+def test_the_admin_port_is_closed_to_other_namespaces_and_never_to_the_operator(given, admitted) -> None:
     made = cluster(spec=AutoMQClusterSpec.model_validate(SPECS["small"] | {"security": {"adminNamespaces": given}}))
     policy = next(each for each in manifests(made) if each["kind"] == "NetworkPolicy")
     kubernetes_validate.validate(policy, "1.34", strict=True)
     (rule,) = [each for each in policy["spec"]["ingress"] if each["ports"][0]["port"] == names.ADMIN_PORT]
     selectors = [each["namespaceSelector"] for each in rule["from"] if "namespaceSelector" in each]
-    assert [each["matchLabels"]["kubernetes.io/metadata.name"] for each in selectors] == ["automq", *given]
+    assert [each["matchLabels"]["kubernetes.io/metadata.name"] for each in selectors] == ["automq", *admitted]
     assert revision(made) == revision(cluster())
 
 

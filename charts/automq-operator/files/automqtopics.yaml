@@ -20,7 +20,8 @@ spec:
   versions:
   - name: v1alpha1
     served: true
-    storage: true
+    storage: false
+    deprecated: true
     schema:
       openAPIV3Schema:
         type: object
@@ -278,7 +279,7 @@ spec:
       priority: 1
   - name: v1alpha2
     served: true
-    storage: false
+    storage: true
     schema:
       openAPIV3Schema:
         type: object

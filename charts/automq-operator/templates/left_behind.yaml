@@ -2,7 +2,7 @@
 Rejects an upgrade that would leave a cluster without an operator. `lookup` returns objects only in a real upgrade, so
 `helm template` rejects nothing.
 */ -}}
-{{- if and .Release.IsUpgrade .Values.watchNamespaces .Values.uninstallCheck.enabled .Values.rbac.create (.Capabilities.APIVersions.Has "automq.io/v1alpha1/AutoMQCluster") }}
+{{- if and .Release.IsUpgrade .Values.watchNamespaces .Values.uninstallCheck.enabled .Values.rbac.create (.Capabilities.APIVersions.Has "automq.io/v1alpha2/AutoMQCluster") }}
 {{- $watched := "none" }}
 {{- $deployment := lookup "apps/v1" "Deployment" .Release.Namespace (include "automq-operator.fullname" .) }}
 {{- range dig "spec" "template" "spec" "containers" list $deployment }}
@@ -16,7 +16,7 @@ Rejects an upgrade that would leave a cluster without an operator. `lookup` retu
 {{- if ne $watched "none" }}
   {{- range $place := splitList "," $watched }}
     {{- if not (has $place $.Values.watchNamespaces) }}
-      {{- range (lookup "automq.io/v1alpha1" "AutoMQCluster" $place "").items }}
+      {{- range (lookup "automq.io/v1alpha2" "AutoMQCluster" $place "").items }}
         {{- if not (has .metadata.namespace $.Values.watchNamespaces) }}
           {{- $left = append $left (printf "%s/%s" .metadata.namespace .metadata.name) }}
         {{- end }}

@@ -83,9 +83,7 @@ def _has_relays(cluster: Cluster) -> bool:
 
 def _admin_peers(cluster: Cluster, own: list[Manifest]) -> list[Manifest]:
     given = cluster.spec.security.admin_namespaces
-    if given is None:
-        return [{"namespaceSelector": {}}]
-    namespaces = sorted({cluster.installation.namespace, *given})
+    namespaces = sorted({cluster.installation.namespace, *([cluster.namespace] if given is None else given)})
     return [
         *own,
         *({"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": each}}} for each in namespaces),

@@ -23,7 +23,7 @@ from automq_operator.spec.storage import S3, Azure, Bucket, Gcs, Storage
 from automq_operator.spec.tables import Tables
 from automq_operator.spec.topic import AutoMQTopicSpec
 from automq_operator.spec.user import AutoMQUserSpec
-from automq_operator.spec.versions import SECURE_VERSION, VERSION, secure_defaults
+from automq_operator.spec.versions import DEPRECATED_VERSION, VERSION, secure_defaults
 from automq_operator.spec.wal import Wal
 
 GROUP: Final = "automq.io"
@@ -34,13 +34,13 @@ RESERVED_PORTS: Final = (9091, 9644)
 """The ports of every broker's inter-broker listener and admin listener."""
 
 __all__ = [
+    "DEPRECATED_VERSION",
     "GROUP",
     "KIND",
     "PLURAL",
     "REPLICAS_MAX",
     "RESERVED_PORTS",
     "S3",
-    "SECURE_VERSION",
     "VERSION",
     "Advertised",
     "AutoMQClusterSpec",

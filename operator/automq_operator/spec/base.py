@@ -12,7 +12,12 @@ ZONES_MAX: Final = 9
 
 
 def _rules(*rules: tuple[str, str]) -> dict[str, Any]:
-    return {"x-kubernetes-validations": [{"rule": rule, "message": message} for rule, message in rules]}
+    return {"x-kubernetes-validations": [_rule(rule, message) for rule, message in rules]}
+
+
+def _rule(rule: str, message: str) -> dict[str, Any]:
+    """The API server skips a rule with `oldSelf` for a new value, unless `oldSelf` is declared optional."""
+    return {"rule": rule, "message": message} | ({"optionalOldSelf": True} if "oldSelf.hasValue()" in rule else {})
 
 
 class Part(BaseModel):

@@ -83,14 +83,13 @@ class AutoMQClusterSpec(Part):
     ] = [Listener(name="plain")]
     """The listeners that clients connect to.
 
-    The default in v1alpha2 is one listener named secure, with TLS and SCRAM-SHA-512. In v1alpha1 it is one named plain,
-    with neither.
+    The default is one listener named secure, with TLS and SCRAM-SHA-512. In v1alpha1 it is one named plain, with neither.
     """
     security: Security = Security()
     """TLS certificates, OAuth and authorization.
 
-    The default is `{tls: {generated: {}}, authorization: {}}` in v1alpha2, and `{}` in v1alpha1. A value replaces the
-    whole default.
+    The default is `{tls: {generated: {}}, authorization: {}}`, and `{}` in v1alpha1. A value replaces the whole
+    default, and is refused if that would drop the certificate or the ACLs.
     """
     application_namespaces: (
         Annotated[
@@ -243,9 +242,16 @@ class AutoMQClusterSpec(Part):
             "(has(self.relay) && has(self.relay.s3)))",
             "wal.s3 and relay.s3 need storage.s3; with another store, WALs and relays use the data bucket",
         ),
+        # A stored cluster without ACLs stays valid. On `security` itself, this rule would reject v1alpha1's default.
+        (
+            "has(self.security.authorization) || "
+            "(has(self.security.disableAuthorization) && self.security.disableAuthorization) || "
+            "(oldSelf.hasValue() && !has(oldSelf.value().security.authorization))",
+            "the cluster would have no ACLs: set security.authorization to {}, or security.disableAuthorization to true",
+        ),
         (
             "!self.listeners.exists(l, l.tls) || (has(self.security) && has(self.security.tls))",
-            "a listener has tls: true, but security.tls names no certificate",
+            "a listener has tls: true, but security.tls names no certificate; `tls: {generated: {}}` is enough",
         ),
         (
             "!self.listeners.exists(l, has(l.authentication) && 'OAuth' in l.authentication) || "

@@ -14,6 +14,14 @@ AWS_SCHEME: Final = "service.beta.kubernetes.io/aws-load-balancer-scheme"
 """The annotation that the AWS Load Balancer Controller and EKS Auto Mode read."""
 
 
+def _has_login(listener: str) -> str:
+    """Return the CEL expression for whether the clients of a listener must authenticate."""
+    return (
+        f"({listener}.clientAuthentication == 'Tls' || "
+        f"(has({listener}.authentication) && size({listener}.authentication) > 0))"
+    )
+
+
 class ParentRef(Part):
     """A Gateway API Gateway that a Kafka listener's TLSRoutes attach to.
 
@@ -90,6 +98,8 @@ class Listener(Part):
     tokens of this Kubernetes cluster's ServiceAccounts for the audience automq.io/<namespace>/<cluster>. It requires tls
     and security.authorization, and cannot share a listener with OAuth.
     """
+    allow_anonymous: bool | None = None
+    """Must be true if a listener of another type than Internal has neither authentication nor clientAuthentication."""
     advertised: Advertised = Advertised()
     """The addresses at which external clients reach the brokers."""
     annotations: Annotated[dict[str, Annotated[str, Field(max_length=1024)]], Field(max_length=50)] = {}
@@ -115,6 +125,12 @@ class Listener(Part):
     # Type Internal accepts and ignores the fields of the other types, so that changing the type alone closes a listener.
     model_config = with_rules(
         ("self.clientAuthentication == 'None' || self.tls", "clientAuthentication Tls needs tls: true"),
+        # A stored listener that is already external and anonymous stays valid.
+        (
+            f"self.type == 'Internal' || {_has_login('self')} || (has(self.allowAnonymous) && self.allowAnonymous) || "
+            f"(oldSelf.hasValue() && oldSelf.value().type == self.type && !{_has_login('oldSelf.value()')})",
+            "an external listener needs authentication, clientAuthentication or allowAnonymous: true",
+        ),
         (
             "!has(self.authentication) || !('Plain' in self.authentication) || self.tls",
             "authentication Plain sends passwords unencrypted: it needs tls: true",

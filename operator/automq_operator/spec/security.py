@@ -122,10 +122,10 @@ class Security(Part):
     """
 
     authorization: Authorization | None = None
-    """Enables ACLs. `authorization: {}` is enough.
-
-    If unset, every client that can connect and authenticate may do everything.
-    """
+    """Enables ACLs. `authorization: {}` is enough. Required unless disableAuthorization is true."""
+    # Not a field of `authorization`: after a rollback the API server would drop it, and the rest would turn ACLs on.
+    disable_authorization: bool | None = None
+    """Set this instead of authorization for a cluster without ACLs, in which every client may do everything."""
     tls: TlsCertificate | None = None
     """The certificate of the listeners with tls: true."""
     oauth: OAuth | None = None
@@ -139,5 +139,12 @@ class Security(Part):
     """Namespaces, in addition to the operator's, from which the NetworkPolicy allows access to the admin port. Include that
     of Prometheus.
 
-    /metrics on that port shows topic and group names without a token. If unset, all namespaces have access.
+    /metrics on that port shows topic and group names without a token. If unset, the list is the cluster's namespace.
     """
+
+    model_config = with_rules(
+        (
+            "!has(self.authorization) || !has(self.disableAuthorization) || !self.disableAuthorization",
+            "give either security.authorization or security.disableAuthorization",
+        ),
+    )

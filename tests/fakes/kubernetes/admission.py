@@ -1,6 +1,7 @@
 """The API server's admission of the project's custom resources: defaults, schema validation and CEL rules.
 
-It reads the files in crds/ and uses a real CEL evaluator. Of Kubernetes' CEL extensions it supports only `quantity`.
+It reads the files in crds/ and uses a real CEL evaluator. Of Kubernetes' CEL extensions it supports only `quantity`
+and an optional `oldSelf`.
 """
 
 import copy
@@ -27,7 +28,7 @@ def definition(kind: str = "AutoMQCluster") -> dict[str, Any]:
 
 
 @cache
-def schema(kind: str = "AutoMQCluster", version: str = "v1alpha1") -> dict[str, Any]:
+def schema(kind: str = "AutoMQCluster", version: str = "v1alpha2") -> dict[str, Any]:
     """Return the schema of one version."""
     return next(each for each in definition(kind)["spec"]["versions"] if each["name"] == version)["schema"][
         "openAPIV3Schema"
@@ -53,6 +54,18 @@ def with_defaults(resource: dict[str, Any]) -> dict[str, Any]:
     """Return the resource as it would be stored."""
     stored: dict[str, Any] = defaulted(resource, _schema_of(resource))
     return stored
+
+
+def opened(spec: dict[str, Any]) -> dict[str, Any]:
+    """Return the spec of a cluster with the fields that permit it to lack the logins and ACLs that it does not name."""
+    security = {key: each for key, each in spec.get("security", {}).items() if key != "disableAuthorization"}
+    return spec | {
+        "listeners": [
+            each if each.get("type", "Internal") == "Internal" else each | {"allowAnonymous": True}
+            for each in spec.get("listeners", [{"name": "plain"}])
+        ],
+        "security": security if "authorization" in security else security | {"disableAuthorization": True},
+    }
 
 
 def _schema_of(resource: dict[str, Any]) -> dict[str, Any]:
@@ -87,7 +100,8 @@ def broken_rules(value: Any, old: Any, node: dict[str, Any]) -> list[str]:
     broken = [
         rule["message"]
         for rule in node.get("x-kubernetes-validations", ())
-        if not ("oldSelf" in rule["rule"] and old is None) and not _holds(rule["rule"], value, old)
+        if (old is not None or "oldSelf" not in rule["rule"] or rule.get("optionalOldSelf"))
+        and not _holds(rule["rule"], value, old)
     ]
     if isinstance(value, dict):
         for key, each in node.get("properties", {}).items():
@@ -118,6 +132,7 @@ def _evaluated(rule: str, variables: str) -> bool:
 
 @cache
 def _compiled(rule: str) -> cel.Program:
+    rule = rule.replace("oldSelf.hasValue()", "(oldSelf != null)").replace("oldSelf.value()", "oldSelf")
     # Quantities become numbers of bytes. The only other difference is that the method becomes a function.
     return cel.compile(re.sub(r"(quantity\([^()]*\))\.isLessThan\((quantity\([^()]*\))\)", r"(\1 < \2)", rule))
 

@@ -47,6 +47,7 @@ from automq_operator.observe.nodes.cloud_instances import MachineState, Provider
 from automq_operator.observe.pods import brokers as pods
 from automq_operator.platforms.kubernetes.platform import GoneError, KubernetesPlatform
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
+from fakes.kubernetes.admission import opened
 from fakes.kubernetes.api import FakeKubeApi
 from fakes.kubernetes.controllers import Controllers
 from fakes.metadata.admin_api import FixedClock, respond
@@ -191,13 +192,13 @@ class KubeWorld:
         return world
 
     def create(self, name: str = "orders", **spec: Any) -> Object:
-        """Create the resource, like `kubectl apply`."""
+        """Create the resource, like `kubectl apply`. It has only the protections that `spec` gives it."""
         return self.api.put(
             {
                 "apiVersion": kube.CLUSTER.api_version,
                 "kind": kube.CLUSTER.kind,
                 "metadata": {"name": name, "namespace": "shop"},
-                "spec": {"storage": {"s3": S3}} | spec,
+                "spec": opened({"storage": {"s3": S3}} | spec),
             }
         )
 
@@ -245,7 +246,7 @@ class KubeWorld:
     def change(self, **spec: Any) -> None:
         """Change the resource's spec, like `kubectl apply`. None removes a field."""
         resource = asyncio.run(self.api.get(kube.CLUSTER, "shop", "orders"))
-        resource["spec"] = {key: each for key, each in (resource["spec"] | spec).items() if each is not None}
+        resource["spec"] = opened({key: each for key, each in (resource["spec"] | spec).items() if each is not None})
         self.api.put(resource)
 
     @property

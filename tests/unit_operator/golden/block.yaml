@@ -25,7 +25,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -43,7 +43,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -88,7 +88,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -125,7 +125,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -153,7 +153,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -182,7 +182,7 @@ metadata:
     app.kubernetes.io/managed-by: automq-operator
     automq.io/node-id: '0'
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -213,7 +213,7 @@ metadata:
     app.kubernetes.io/managed-by: automq-operator
     automq.io/node-id: '1'
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -244,7 +244,7 @@ metadata:
     app.kubernetes.io/managed-by: automq-operator
     automq.io/node-id: '2'
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -274,7 +274,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -293,12 +293,14 @@ spec:
     - port: 9092
       protocol: TCP
   - from:
-    - podSelector:
+    - &id001
+      podSelector:
         matchLabels:
           app.kubernetes.io/name: automq
           app.kubernetes.io/instance: orders
           app.kubernetes.io/component: broker
-    - podSelector:
+    - &id002
+      podSelector:
         matchLabels:
           app.kubernetes.io/name: automq
           app.kubernetes.io/instance: orders
@@ -307,7 +309,14 @@ spec:
     - port: 9091
       protocol: TCP
   - from:
-    - namespaceSelector: {}
+    - *id001
+    - *id002
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: automq
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: shop
     ports:
     - port: 9644
       protocol: TCP
@@ -322,7 +331,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -347,7 +356,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -372,7 +381,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -398,7 +407,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -572,7 +581,7 @@ metadata:
     app.kubernetes.io/managed-by: automq-operator
     app.kubernetes.io/component: adopter
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000

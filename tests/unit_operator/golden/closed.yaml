@@ -25,7 +25,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -43,7 +43,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -229,7 +229,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -270,7 +270,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -302,7 +302,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -323,12 +323,14 @@ spec:
     - port: 9093
       protocol: TCP
   - from:
-    - podSelector:
+    - &id001
+      podSelector:
         matchLabels:
           app.kubernetes.io/name: automq
           app.kubernetes.io/instance: orders
           app.kubernetes.io/component: broker
-    - podSelector:
+    - &id002
+      podSelector:
         matchLabels:
           app.kubernetes.io/name: automq
           app.kubernetes.io/instance: orders
@@ -337,7 +339,14 @@ spec:
     - port: 9091
       protocol: TCP
   - from:
-    - namespaceSelector: {}
+    - *id001
+    - *id002
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: automq
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: shop
     ports:
     - port: 9644
       protocol: TCP
@@ -352,7 +361,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -377,7 +386,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -402,7 +411,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -428,7 +437,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -610,7 +619,7 @@ metadata:
     app.kubernetes.io/managed-by: automq-operator
     app.kubernetes.io/component: adopter
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000

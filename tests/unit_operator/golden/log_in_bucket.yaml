@@ -25,7 +25,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -43,7 +43,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -179,7 +179,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -216,7 +216,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -244,7 +244,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -263,12 +263,14 @@ spec:
     - port: 9092
       protocol: TCP
   - from:
-    - podSelector:
+    - &id001
+      podSelector:
         matchLabels:
           app.kubernetes.io/name: automq
           app.kubernetes.io/instance: orders
           app.kubernetes.io/component: broker
-    - podSelector:
+    - &id002
+      podSelector:
         matchLabels:
           app.kubernetes.io/name: automq
           app.kubernetes.io/instance: orders
@@ -277,7 +279,14 @@ spec:
     - port: 9091
       protocol: TCP
   - from:
-    - namespaceSelector: {}
+    - *id001
+    - *id002
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: automq
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: shop
     ports:
     - port: 9644
       protocol: TCP
@@ -292,7 +301,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -317,7 +326,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -342,7 +351,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -369,7 +378,7 @@ metadata:
     app.kubernetes.io/managed-by: automq-operator
     automq.io/zone: a
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -522,7 +531,7 @@ metadata:
     app.kubernetes.io/managed-by: automq-operator
     automq.io/zone: b
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -675,7 +684,7 @@ metadata:
     app.kubernetes.io/managed-by: automq-operator
     app.kubernetes.io/component: adopter
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000

@@ -25,7 +25,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -43,7 +43,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -96,7 +96,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -137,7 +137,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -169,7 +169,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -198,7 +198,7 @@ metadata:
     app.kubernetes.io/managed-by: automq-operator
     automq.io/node-id: '0'
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -229,7 +229,7 @@ metadata:
     app.kubernetes.io/managed-by: automq-operator
     automq.io/node-id: '1'
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -260,7 +260,7 @@ metadata:
     app.kubernetes.io/managed-by: automq-operator
     automq.io/node-id: '2'
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -290,7 +290,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -311,12 +311,14 @@ spec:
     - port: 9094
       protocol: TCP
   - from:
-    - podSelector:
+    - &id001
+      podSelector:
         matchLabels:
           app.kubernetes.io/name: automq
           app.kubernetes.io/instance: orders
           app.kubernetes.io/component: broker
-    - podSelector:
+    - &id002
+      podSelector:
         matchLabels:
           app.kubernetes.io/name: automq
           app.kubernetes.io/instance: orders
@@ -325,7 +327,14 @@ spec:
     - port: 9091
       protocol: TCP
   - from:
-    - namespaceSelector: {}
+    - *id001
+    - *id002
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: automq
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: shop
     ports:
     - port: 9644
       protocol: TCP
@@ -340,7 +349,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -365,7 +374,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -390,7 +399,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -416,7 +425,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -598,7 +607,7 @@ metadata:
     app.kubernetes.io/managed-by: automq-operator
     app.kubernetes.io/component: adopter
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000

@@ -25,7 +25,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -43,7 +43,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -189,7 +189,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -226,7 +226,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -254,7 +254,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -273,12 +273,14 @@ spec:
     - port: 9092
       protocol: TCP
   - from:
-    - podSelector:
+    - &id001
+      podSelector:
         matchLabels:
           app.kubernetes.io/name: automq
           app.kubernetes.io/instance: orders
           app.kubernetes.io/component: broker
-    - podSelector:
+    - &id002
+      podSelector:
         matchLabels:
           app.kubernetes.io/name: automq
           app.kubernetes.io/instance: orders
@@ -287,7 +289,14 @@ spec:
     - port: 9091
       protocol: TCP
   - from:
-    - namespaceSelector: {}
+    - *id001
+    - *id002
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: automq
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: shop
     ports:
     - port: 9644
       protocol: TCP
@@ -302,7 +311,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -327,7 +336,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -352,7 +361,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -378,7 +387,7 @@ metadata:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/managed-by: automq-operator
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000
@@ -551,7 +560,7 @@ metadata:
     app.kubernetes.io/managed-by: automq-operator
     app.kubernetes.io/component: adopter
   ownerReferences:
-  - apiVersion: automq.io/v1alpha1
+  - apiVersion: automq.io/v1alpha2
     kind: AutoMQCluster
     name: orders
     uid: 0c8f6f0e-0000-4000-8000-000000000000

@@ -1,0 +1,104 @@
+"""An upgrade from the last release's charts, operator first, and its rollback keep clients, pods and volumes.
+
+The released charts run this checkout's images, so these tests cover the CRDs and the charts, not the released programs.
+"""
+
+import json
+from collections.abc import Callable
+
+import pytest
+
+from e2e.cluster import waiting
+from e2e.cluster.kubectl import Kubectl, Manifest
+from e2e.conftest import merged
+from e2e.support import budgets
+from e2e.support.brokers import starts, status
+from e2e.support.helm import CLUSTER, OPERATOR, RELEASED_CLUSTER, RELEASED_OPERATOR, Helm, HelmError, operator_values
+from e2e.support.platform import Platform
+from e2e.support.pods import consume, produce
+from e2e.support.shop import numbers, refusal, shell, start_application
+
+SMALL = {"brokers": {"replicas": 2}}
+
+
+@pytest.fixture
+def operator_settings(kubectl: Kubectl, helm: Helm, platform: Platform) -> Manifest:
+    """The values of the operator's release, which is installed from the released chart."""
+    values = operator_values(platform, str(kubectl.namespace)) | {"replicas": 1}
+    kubectl.run("delete", "crd", "automqclusters.automq.io", "--ignore-not-found", seconds=60)
+    helm.put("automq", RELEASED_OPERATOR, values)
+    return values
+
+
+def test_an_open_cluster_stays_open_and_its_upgrade_names_the_values_for_that(
+    kubectl: Kubectl, helm: Helm, operator_settings: Manifest, secure_manifest: Manifest, manifest: Callable[..., str]
+) -> None:
+    values = merged(secure_manifest["spec"], SMALL)  # the released chart gives an open cluster with these values
+    kubectl.apply(manifest("client"))
+    helm.put("orders", RELEASED_CLUSTER, values)
+    kubectl.wait("amq/orders", "condition=Ready", seconds=budgets.CLUSTER_READY)
+    kubectl.wait("pod/client", "condition=Ready", seconds=budgets.POD_RUNS)
+    bootstrap, before, sent = status(kubectl)["bootstrap"], identity(kubectl), list[int]()
+
+    def check() -> None:
+        wait_until_reconciled(kubectl)
+        more = range(len(sent), len(sent) + 100)
+        produce(kubectl, bootstrap, more)
+        sent.extend(more)
+        assert (consume(kubectl, bootstrap), identity(kubectl)) == (sent, before)
+
+    check()
+    helm.put("automq", OPERATOR, operator_settings)
+    check()
+    with pytest.raises(HelmError, match="add these values") as refused:
+        helm.put("orders", CLUSTER, values)
+    helm.put("orders", CLUSTER, values | json.loads(str(refused.value).partition("values: ")[2].splitlines()[0]))
+    check()
+    for release in ("orders", "automq"):
+        helm.run("rollback", release, "1", "--wait", "--timeout=120s")
+        check()
+
+
+def test_a_secure_cluster_stays_secure_with_its_old_values(
+    kubectl: Kubectl, helm: Helm, operator_settings: Manifest, secure_manifest: Manifest, manifest: Callable[..., str]
+) -> None:
+    values = merged(secure_manifest["spec"], SMALL) | {"secureDefaults": True}
+    helm.put("orders", RELEASED_CLUSTER, values)
+    start_application(kubectl, manifest("shop"))
+    before, sent = identity(kubectl), list[int]()
+
+    def check() -> None:
+        wait_until_reconciled(kubectl)
+        more = range(len(sent), len(sent) + 100)
+        shell(kubectl, f"seq {more[0]} {more[-1]} | sh /shop/kcat.sh /users/scram -P -t numbers")
+        sent.extend(more)
+        assert (numbers(kubectl), identity(kubectl)) == (sent, before)
+        assert "Failed to acquire metadata" in refusal(kubectl, f"kcat -b {status(kubectl)['bootstrap']} -L -m 2")
+
+    check()
+    helm.put("automq", OPERATOR, operator_settings)
+    check()
+    helm.put("orders", CLUSTER, values)
+    check()
+    for release in ("orders", "automq"):
+        helm.run("rollback", release, "1", "--wait", "--timeout=120s")
+        check()
+
+
+def identity(kubectl: Kubectl) -> tuple[object, ...]:
+    """Return what would change if the resource, a broker or a volume were replaced, or the listeners or ACLs changed."""
+    resource = kubectl.get("amq", "orders")
+    claims = {each["metadata"]["uid"] for each in kubectl.list("pvc")}
+    protection = resource["spec"]["listeners"], resource["spec"]["security"].get("authorization")
+    return resource["metadata"]["uid"], starts(kubectl), claims, protection
+
+
+def wait_until_reconciled(kubectl: Kubectl) -> None:
+    """Wait until the operator has seen the resource's current spec, and reports the cluster as ready."""
+
+    def is_seen() -> bool:
+        resource = kubectl.get("amq", "orders")
+        return bool(resource["status"].get("observedGeneration") == resource["metadata"]["generation"])
+
+    waiting.until(is_seen, "the operator has seen the spec", seconds=budgets.CLUSTER_READY)
+    kubectl.wait("amq/orders", "condition=Ready", seconds=budgets.CLUSTER_READY)
