@@ -13,7 +13,16 @@ from e2e.cluster.kubectl import Kubectl, Manifest
 from e2e.conftest import merged
 from e2e.support import budgets
 from e2e.support.brokers import starts, status
-from e2e.support.helm import CLUSTER, OPERATOR, RELEASED_CLUSTER, RELEASED_OPERATOR, Helm, HelmError, operator_values
+from e2e.support.helm import (
+    CLUSTER,
+    OPERATOR,
+    RELEASED_CLUSTER,
+    RELEASED_OPERATOR,
+    Helm,
+    HelmError,
+    Values,
+    operator_values,
+)
 from e2e.support.platform import Platform
 from e2e.support.pods import consume, produce
 from e2e.support.shop import numbers, refusal, shell, start_application
@@ -22,7 +31,7 @@ SMALL = {"brokers": {"replicas": 2}}
 
 
 @pytest.fixture
-def operator_settings(kubectl: Kubectl, helm: Helm, platform: Platform) -> Manifest:
+def operator_settings(kubectl: Kubectl, helm: Helm, platform: Platform) -> Values:
     """The values of the operator's release, which is installed from the released chart."""
     values = operator_values(platform, str(kubectl.namespace)) | {"replicas": 1}
     kubectl.run("delete", "crd", "automqclusters.automq.io", "--ignore-not-found", seconds=60)
@@ -31,7 +40,7 @@ def operator_settings(kubectl: Kubectl, helm: Helm, platform: Platform) -> Manif
 
 
 def test_an_open_cluster_stays_open_and_its_upgrade_names_the_values_for_that(
-    kubectl: Kubectl, helm: Helm, operator_settings: Manifest, secure_manifest: Manifest, manifest: Callable[..., str]
+    kubectl: Kubectl, helm: Helm, operator_settings: Values, secure_manifest: Manifest, manifest: Callable[..., str]
 ) -> None:
     values = merged(secure_manifest["spec"], SMALL)  # the released chart gives an open cluster with these values
     kubectl.apply(manifest("client"))
@@ -60,7 +69,7 @@ def test_an_open_cluster_stays_open_and_its_upgrade_names_the_values_for_that(
 
 
 def test_a_secure_cluster_stays_secure_with_its_old_values(
-    kubectl: Kubectl, helm: Helm, operator_settings: Manifest, secure_manifest: Manifest, manifest: Callable[..., str]
+    kubectl: Kubectl, helm: Helm, operator_settings: Values, secure_manifest: Manifest, manifest: Callable[..., str]
 ) -> None:
     values = merged(secure_manifest["spec"], SMALL) | {"secureDefaults": True}
     helm.put("orders", RELEASED_CLUSTER, values)

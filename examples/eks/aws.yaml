@@ -14,10 +14,15 @@ Parameters:
     Default: ""
     Description: Name of a new bucket without versioning for the relay; relay.s3.bucket in the AutoMQCluster. Empty means BucketName-relay.
     AllowedPattern: "([a-z0-9][a-z0-9-]{1,61}[a-z0-9])?"
+  BackupBucketName:
+    Type: String
+    Default: ""
+    Description: Name of a new bucket for backups; backup.target.s3.bucket in the AutoMQCluster. Empty means BucketName-backups.
+    AllowedPattern: "([a-z0-9][a-z0-9-]{1,61}[a-z0-9])?"
   KmsKeyArn:
     Type: String
     Default: ""
-    Description: A KMS key for the bucket (SSE-KMS). Empty means keys that S3 manages.
+    Description: A KMS key for the buckets (SSE-KMS). Empty means keys that S3 manages.
     AllowedPattern: "(arn:[a-z-]+:kms:.+:key/.+)?"
   BrokerNamespace:
     Type: String
@@ -26,6 +31,14 @@ Parameters:
     Type: String
     Default: orders-broker
     Description: The name of the AutoMQCluster, followed by -broker.
+  BackupServiceAccount:
+    Type: String
+    Default: orders-backup
+    Description: The name of the AutoMQCluster, followed by -backup.
+  RestoreServiceAccount:
+    Type: String
+    Default: orders-restore
+    Description: The name of the AutoMQCluster, followed by -restore.
   OperatorNamespace:
     Type: String
     Default: automq-system
@@ -47,6 +60,7 @@ Conditions:
   IsAutoMode: !Not [!Equals [!Ref AutoModeClusterRole, ""]]
   HasKmsKey: !Not [!Equals [!Ref KmsKeyArn, ""]]
   HasRelayBucketName: !Not [!Equals [!Ref RelayBucketName, ""]]
+  HasBackupBucketName: !Not [!Equals [!Ref BackupBucketName, ""]]
   HasOperator: !Not [!Equals [!Ref OperatorServiceAccount, ""]]
   MayTerminate: !Equals [!Ref AllowTerminateInstances, "true"]
 
@@ -134,6 +148,49 @@ Resources:
             Resource: [!GetAtt RelayBucket.Arn, !Sub "${RelayBucket.Arn}/*"]
             Condition: {Bool: {"aws:SecureTransport": "false"}}
 
+  BackupBucket:
+    Type: AWS::S3::Bucket
+    DeletionPolicy: RetainExceptOnCreate
+    UpdateReplacePolicy: Retain
+    Properties:
+      BucketName: !If [HasBackupBucketName, !Ref BackupBucketName, !Sub "${BucketName}-backups"]
+      VersioningConfiguration: {Status: Enabled}
+      # No rule may expire or archive current objects: backups share them.
+      LifecycleConfiguration:
+        Rules:
+          - Id: backups
+            Status: Enabled
+            NoncurrentVersionExpiration: {NoncurrentDays: 7}
+            ExpiredObjectDeleteMarker: true
+            AbortIncompleteMultipartUpload: {DaysAfterInitiation: 2}
+      BucketEncryption:
+        ServerSideEncryptionConfiguration:
+          - !If
+            - HasKmsKey
+            - ServerSideEncryptionByDefault: {SSEAlgorithm: "aws:kms", KMSMasterKeyID: !Ref KmsKeyArn}
+              BucketKeyEnabled: true
+            - ServerSideEncryptionByDefault: {SSEAlgorithm: AES256}
+      PublicAccessBlockConfiguration:
+        BlockPublicAcls: true
+        BlockPublicPolicy: true
+        IgnorePublicAcls: true
+        RestrictPublicBuckets: true
+
+  BackupRequireTls:
+    Type: AWS::S3::BucketPolicy
+    DeletionPolicy: RetainExceptOnCreate
+    UpdateReplacePolicy: Retain
+    Properties:
+      Bucket: !Ref BackupBucket
+      PolicyDocument:
+        Version: "2012-10-17"
+        Statement:
+          - Effect: Deny
+            Principal: "*"
+            Action: "s3:*"
+            Resource: [!GetAtt BackupBucket.Arn, !Sub "${BackupBucket.Arn}/*"]
+            Condition: {Bool: {"aws:SecureTransport": "false"}}
+
   BrokerPolicy:
     Type: AWS::IAM::ManagedPolicy
     Properties:
@@ -183,6 +240,102 @@ Resources:
       Namespace: !Ref BrokerNamespace
       ServiceAccount: !Ref BrokerServiceAccount
       RoleArn: !GetAtt BrokerRole.Arn
+
+  # A backup only reads the cluster's bucket.
+  BackupPolicy:
+    Type: AWS::IAM::ManagedPolicy
+    Properties:
+      PolicyDocument:
+        Version: "2012-10-17"
+        Statement:
+          - Effect: Allow
+            Action: ["s3:ListBucket"]
+            Resource: [!GetAtt Bucket.Arn, !GetAtt BackupBucket.Arn]
+          - Effect: Allow
+            Action: ["s3:GetObject"]
+            Resource: !Sub "${Bucket.Arn}/*"
+          - Effect: Allow
+            Action: ["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"]
+            Resource: !Sub "${BackupBucket.Arn}/*"
+          - !If
+            - HasKmsKey
+            - Effect: Allow
+              Action: ["kms:GenerateDataKey", "kms:Decrypt"]
+              Resource: !Ref KmsKeyArn
+              Condition: {StringEquals: {"kms:ViaService": !Sub "s3.${AWS::Region}.amazonaws.com"}}
+            - !Ref AWS::NoValue
+
+  BackupRole:
+    Type: AWS::IAM::Role
+    Properties:
+      ManagedPolicyArns: [!Ref BackupPolicy]
+      AssumeRolePolicyDocument:
+        Version: "2012-10-17"
+        Statement:
+          - Effect: Allow
+            Principal: {Service: pods.eks.amazonaws.com}
+            Action: ["sts:AssumeRole", "sts:TagSession"]
+            Condition:
+              StringEquals:
+                aws:RequestTag/eks-cluster-name: !Ref EksCluster
+                aws:RequestTag/kubernetes-namespace: !Ref BrokerNamespace
+                aws:RequestTag/kubernetes-service-account: !Ref BackupServiceAccount
+
+  BackupIdentity:
+    Type: AWS::EKS::PodIdentityAssociation
+    Properties:
+      ClusterName: !Ref EksCluster
+      Namespace: !Ref BrokerNamespace
+      ServiceAccount: !Ref BackupServiceAccount
+      RoleArn: !GetAtt BackupRole.Arn
+
+  # A restore only reads the backups.
+  RestorePolicy:
+    Type: AWS::IAM::ManagedPolicy
+    Properties:
+      PolicyDocument:
+        Version: "2012-10-17"
+        Statement:
+          - Effect: Allow
+            Action: ["s3:ListBucket"]
+            Resource: [!GetAtt Bucket.Arn, !GetAtt BackupBucket.Arn]
+          - Effect: Allow
+            Action: ["s3:GetObject"]
+            Resource: !Sub "${BackupBucket.Arn}/*"
+          - Effect: Allow
+            Action: ["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"]
+            Resource: !Sub "${Bucket.Arn}/*"
+          - !If
+            - HasKmsKey
+            - Effect: Allow
+              Action: ["kms:GenerateDataKey", "kms:Decrypt"]
+              Resource: !Ref KmsKeyArn
+              Condition: {StringEquals: {"kms:ViaService": !Sub "s3.${AWS::Region}.amazonaws.com"}}
+            - !Ref AWS::NoValue
+
+  RestoreRole:
+    Type: AWS::IAM::Role
+    Properties:
+      ManagedPolicyArns: [!Ref RestorePolicy]
+      AssumeRolePolicyDocument:
+        Version: "2012-10-17"
+        Statement:
+          - Effect: Allow
+            Principal: {Service: pods.eks.amazonaws.com}
+            Action: ["sts:AssumeRole", "sts:TagSession"]
+            Condition:
+              StringEquals:
+                aws:RequestTag/eks-cluster-name: !Ref EksCluster
+                aws:RequestTag/kubernetes-namespace: !Ref BrokerNamespace
+                aws:RequestTag/kubernetes-service-account: !Ref RestoreServiceAccount
+
+  RestoreIdentity:
+    Type: AWS::EKS::PodIdentityAssociation
+    Properties:
+      ClusterName: !Ref EksCluster
+      Namespace: !Ref BrokerNamespace
+      ServiceAccount: !Ref RestoreServiceAccount
+      RoleArn: !GetAtt RestoreRole.Arn
 
   OperatorPolicy:
     Type: AWS::IAM::ManagedPolicy
@@ -259,6 +412,10 @@ Resources:
 Outputs:
   BrokerPolicyArn:
     Value: !Ref BrokerPolicy
+  BackupPolicyArn:
+    Value: !Ref BackupPolicy
+  RestorePolicyArn:
+    Value: !Ref RestorePolicy
   OperatorPolicyArn:
     Condition: HasOperator
     Value: !Ref OperatorPolicy

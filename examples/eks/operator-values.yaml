@@ -1,9 +1,5 @@
 # Values for charts/automq-operator on EKS. See docs/get-started/eks.md.
 
-# failover.release.taintNode in cluster.yaml needs this.
-nodeTaints:
-  enabled: true
-
 affinity:
   # The operator drains Spot nodes, so it must not run on one.
   nodeAffinity:
@@ -19,3 +15,8 @@ affinity:
           topologyKey: kubernetes.io/hostname
           labelSelector:
             matchLabels: {app.kubernetes.io/name: automq-operator}
+
+monitoring:
+  labels: {release: prometheus}  # the Helm release of kube-prometheus-stack
+  podMonitor: {enabled: true}
+  prometheusRule: {enabled: true}

@@ -8,14 +8,14 @@ import kubernetes_validate
 import pytest
 import yaml
 from automq_broker.adapters.bucket.s3.lifecycle import warnings_of
+from automq_operator.manifests.backup import cron_job, restore_job
 from automq_operator.manifests.cluster import Cluster, Installation, Zone
 from automq_operator.manifests.manifests import manifests
 from automq_operator.spec import AutoMQClusterSpec
 from botocore import xform_name
 from botocore.session import get_session
 from botocore.validate import validate_parameters
-from charts.page_manifests import resources
-from charts.rendering import OPERATOR, ROOT, objects, one
+from charts.rendering import CLUSTER, OPERATOR, ROOT, objects, one
 from fakes.kubernetes.admission import admit
 
 EXAMPLE = ROOT / "examples" / "eks"
@@ -110,27 +110,66 @@ def test_brokers_do_not_warn_of_the_lifecycle() -> None:
     assert warnings_of([rule, head], "", is_versioned=True) == []
 
 
-def test_the_cluster_is_admitted_and_its_brokers_have_the_role() -> None:
-    stored, problems = admit(read("cluster.yaml"))
+def profile(**values: Any) -> Cluster:
+    """The cluster that the chart creates from the production profile."""
+    stored, problems = admit(one(objects(CLUSTER, read("production.yaml") | values), "AutoMQCluster"))
     assert problems == []
     spec = AutoMQClusterSpec.model_validate(stored["spec"])
-    assert all(each.tls and each.authentication for each in spec.listeners)
     installation, zones = Installation(image_repository="b", version="1"), (Zone(name="a", base=0, replicas=1),)
-    made = Cluster(**stored["metadata"], uid="1", spec=spec, installation=installation, zones=zones)
-    account = one(manifests(made), "ServiceAccount")["metadata"]
-    assert (account["namespace"], account["name"]) == (default("BrokerNamespace"), default("BrokerServiceAccount"))
+    name, namespace = stored["metadata"]["name"], stored["metadata"]["namespace"]
+    return Cluster(name=name, namespace=namespace, uid="1", spec=spec, installation=installation, zones=zones)
+
+
+def test_the_profile_is_closed_and_has_three_zones_alerts_and_no_auto_creation() -> None:
+    spec = profile().spec
+    assert all(each.tls and each.authentication for each in spec.listeners)
+    assert spec.security.authorization is not None
+    assert (len(spec.zones), spec.version, spec.image) == (3, None, None)
+    assert str(spec.brokers.config["auto.create.topics.enable"]).lower() == "false"
+    for chart, values in ((CLUSTER, "production.yaml"), (OPERATOR, "operator-values.yaml")):
+        assert one(objects(chart, read(values)), "PrometheusRule")["metadata"]["labels"]["release"] == "prometheus"
+
+
+def test_brokers_backups_and_restores_each_have_their_own_role() -> None:
+    cluster = profile(restore={"source": read("production.yaml")["backup"]["target"]})
+    pods = {
+        "Broker": one(manifests(cluster), "StatefulSet")["spec"]["template"],
+        "Backup": cron_job(cluster, cluster.spec.backup)["spec"]["jobTemplate"]["spec"]["template"],
+        "Restore": restore_job(cluster, cluster.spec.restore)["spec"]["template"],
+    }
+    for name, pod in pods.items():
+        identity = resource(f"{name}Identity")
+        assert default(identity["Namespace"]) == cluster.namespace
+        assert default(identity["ServiceAccount"]) == pod["spec"]["serviceAccountName"]
+        assert identity["RoleArn"] == f"{name}Role.Arn"
+        assert resource(f"{name}Role")["ManagedPolicyArns"] == [f"{name}Policy"]
+
+
+def test_backups_go_to_a_bucket_of_the_stack_that_only_their_role_may_change() -> None:
+    def writable(policy: str) -> list[str]:
+        statements = resource(policy)["PolicyDocument"]["Statement"]
+        return [each["Resource"] for each in statements if re.search("s3:(Put|Delete)", str(each))]
+
+    values = read("production.yaml")
+    default_name = resource("BackupBucket")["BucketName"][-1].replace(
+        "${BucketName}", values["storage"]["s3"]["bucket"]
+    )
+    assert values["backup"]["target"]["s3"]["bucket"] == default_name
+    assert (writable("BackupPolicy"), writable("RestorePolicy")) == (["${BackupBucket.Arn}/*"], ["${Bucket.Arn}/*"])
+    assert "BackupBucket" not in str(resource("BrokerPolicy"))
 
 
 def test_turning_on_the_relay_uses_a_bucket_of_the_stack_without_versioning() -> None:
-    spec, bucket = read("cluster.yaml")["spec"], read("aws.yaml")["Resources"]["RelayBucket"]
+    spec, bucket = read("production.yaml"), read("aws.yaml")["Resources"]["RelayBucket"]
     assert "Condition" not in bucket
     assert "VersioningConfiguration" not in bucket["Properties"]
     default_name = bucket["Properties"]["BucketName"][-1].replace("${BucketName}", spec["storage"]["s3"]["bucket"])
     assert spec["relay"]["s3"]["bucket"] == default_name
 
 
-def test_the_page_shows_the_example_cluster() -> None:
-    assert read("cluster.yaml") in resources(PAGE)
+def test_the_guide_and_the_checklist_use_the_profile() -> None:
+    assert "charts/automq-cluster -n kafka --create-namespace -f examples/eks/production.yaml" in PAGE.read_text()
+    assert "examples/eks/production.yaml" in (ROOT / "docs" / "deploy" / "production-checklist.md").read_text()
 
 
 def test_the_chart_takes_the_values_and_the_operator_has_the_role() -> None:
@@ -144,7 +183,7 @@ def test_the_chart_takes_the_values_and_the_operator_has_the_role() -> None:
 
 @pytest.mark.parametrize("folder", FOLDERS)
 def test_volumes_and_nodes_fit_the_cluster(folder: str, instance_types: dict[str, Any]) -> None:
-    spec = AutoMQClusterSpec.model_validate(read("cluster.yaml")["spec"])
+    spec = profile().spec
     storage, pool = read(f"{folder}/storageclass.yaml"), read(f"{folder}/nodepool.yaml")
     kubernetes_validate.validate(storage, "1.34", strict=True)
     assert (storage["metadata"]["name"], storage["parameters"]["encrypted"]) == (spec.wal.storage_class_name, "true")
