@@ -445,6 +445,7 @@ class Engine:
             appender=self.appender,
             admission=self.admission,
             config=self.config,
+            last_upload=lambda: self.uploader.last_upload,
         )
         self.supervisor.at_stop(keeper.halt)
         return keeper

@@ -9,12 +9,13 @@ version and counter keep their positions in all future versions, so that an old 
 import struct
 from collections.abc import Collection
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 from uuid import UUID
 
 from crc32c import crc32c
 
 from automq_broker.kernel.errors import Bug, Corrupt, Refused
-from automq_broker.kernel.ids import Lsn, NodeId
+from automq_broker.kernel.ids import Lsn, NodeId, Offset, StreamEpoch, StreamId
 from automq_broker.wal.format import BLOCK_ALIGNMENT, BLOCK_BYTES_MAX, RING_POSITION, WINDOW_BYTES, Bytes
 
 FORMAT_VERSION = 1
@@ -27,6 +28,16 @@ _START = struct.Struct("<8sIIQ")  # magic, CRC32C of everything after it, format
 _FIELDS = struct.Struct("<Qqq q QQQQQQ B16s H")
 _CRC_FROM = 12
 _CLUSTER_ID_BYTES_MAX = 512
+_UPLOAD = struct.Struct("<qqq")  # all zeros if there is none
+_UPLOAD_POSITION = _START.size + _FIELDS.size + _CLUSTER_ID_BYTES_MAX
+
+
+class LastUpload(NamedTuple):
+    """One range of the last object that the WAL's writer has committed. Metadata that lacks it is older than the WAL."""
+
+    stream_id: StreamId
+    stream_epoch: StreamEpoch
+    end: Offset
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,6 +70,8 @@ class Superblock:
     """The device is zero-filled up to this position, which makes first writes cheap."""
     is_clean: bool = False
     """Whether the last writer stopped gracefully, with everything up to `durable_lsn` intact."""
+    last_upload: LastUpload | None = None
+    """None until the writer of `append_epoch` has committed an object. Earlier releases ignore and drop this field."""
 
     @property
     def position(self) -> int:
@@ -161,6 +174,8 @@ def encode_superblock(superblock: Superblock) -> bytes:
     page = bytearray(SUPERBLOCK_BYTES)
     body = fields + cluster_id
     page[_START.size : _START.size + len(body)] = body
+    if superblock.last_upload is not None:
+        _UPLOAD.pack_into(page, _UPLOAD_POSITION, *superblock.last_upload)
     _START.pack_into(page, 0, _MAGIC, 0, FORMAT_VERSION, superblock.counter)
     _START.pack_into(page, 0, _MAGIC, crc32c(page[_CRC_FROM:]), FORMAT_VERSION, superblock.counter)
     return bytes(page)
@@ -176,6 +191,7 @@ def decode_superblock(page: Bytes) -> Superblock | None:
     *numbers, is_clean, volume_uuid, length = _FIELDS.unpack_from(page, _START.size)
     generation, node_id, wal_epoch, append_epoch, append_lsn, trim_lsn, durable_lsn, capacity, window, zeroed = numbers
     cluster_id_from = _START.size + _FIELDS.size
+    upload = LastUpload(*_UPLOAD.unpack_from(page, _UPLOAD_POSITION))
     return Superblock(
         counter=counter,
         cluster_id=bytes(page[cluster_id_from : cluster_id_from + length]).decode(),
@@ -191,6 +207,7 @@ def decode_superblock(page: Bytes) -> Superblock | None:
         window_bytes=window,
         zeroed_bytes=zeroed,
         is_clean=bool(is_clean),
+        last_upload=upload if upload.end else None,
     )
 
 

@@ -10,6 +10,7 @@ from automq_broker.wal import superblock as superblocks
 from automq_broker.wal.format import RING_POSITION
 from automq_broker.wal.superblock import (
     SUPERBLOCK_BYTES,
+    LastUpload,
     Superblock,
     check_epoch,
     check_owner,
@@ -41,7 +42,7 @@ def superblock(**changes: object) -> Superblock:
 def test_every_field_round_trips():
     full = superblock(
         counter=99, append_epoch=11, append_lsn=Lsn(4096), trim_lsn=Lsn(8192), durable_lsn=Lsn(12288),
-        zeroed_bytes=5 * MIB, is_clean=True,
+        zeroed_bytes=5 * MIB, is_clean=True, last_upload=LastUpload(7, 0, 1 << 40),
     )  # fmt: skip
     assert decode_superblock(encode_superblock(full)) == full
 

@@ -32,6 +32,7 @@ from automq_broker.metadata.commands import CommitObject, CommitRefused
 from automq_broker.metadata.rows import ObjectRow
 from automq_broker.object_plans.upload_plan import PlannedPart, WaitingStream, plan_upload
 from automq_broker.ports import Clock, Metadata
+from automq_broker.wal.superblock import LastUpload
 
 _BEHIND = 1.25
 """At a backlog of this many thresholds, uploads stop pausing. They then get more event loop time, and producers less."""
@@ -114,6 +115,8 @@ class Uploader:
 
         The uploader clears them all if they would delay a move, a shutdown or an append. The point then fails.
         """
+        self.last_upload: LastUpload | None = None
+        """ORDER: it is set before its batches can be trimmed, so that one superblock records both."""
         self.rounds_total = 0
         self.last_round_s = 0.0
 
@@ -442,6 +445,8 @@ class Uploader:
             if not rest or len(rest) == len(row.ranges):
                 return refused
             return await self._commit(replace(row, ranges=rest), parts)
+        first = row.ranges[0]
+        self.last_upload = LastUpload(first.stream_id, first.stream_epoch, first.end)
         await run_sliced(self._mark_committed(row, parts), Priority.URGENT)
         self._on_committed()
         return None

@@ -7,8 +7,10 @@ from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId, Offset, StreamEpoch, StreamId
 from automq_broker.metadata.control.nodes import describe, older_than_wal
 from automq_broker.metadata.queries.epoch_history import Tail, judge_tail
+from automq_broker.metadata.rebuild import is_across_rescue
 from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import Stream
+from automq_broker.wal.superblock import LastUpload
 
 _NAMED_MAX = 10
 
@@ -18,6 +20,8 @@ def check_no_rollback(state: State, node_id: NodeId, contents: WalContents) -> N
     _check_not_behind(state, node_id, contents.last_ends)
     _check_tails(state, node_id, contents)
     _check_no_gap(state, node_id, contents.starts)
+    if (upload := contents.scan.superblock.last_upload) is not None and _lacks(state, upload):
+        raise older_than_wal(node_id, f"its last upload, of stream {upload.stream_id}, is missing from the metadata")
 
 
 def _check_not_behind(state: State, node_id: NodeId, ends: Mapping[StreamId, Offset]) -> None:
@@ -74,6 +78,15 @@ def _check_no_gap(state: State, node_id: NodeId, starts: Mapping[StreamId, Offse
         raise older_than_wal(
             node_id, f"it continues after uploads that are missing from the metadata: {describe(state, short)}"
         )
+
+
+def _lacks(state: State, upload: LastUpload) -> bool:
+    """Whether the metadata is from before this upload. Nothing else shows that once the WAL is trimmed to its end."""
+    stream = state.streams.get(upload.stream_id)
+    if stream is None:
+        return upload.stream_id >= state.next_stream_id  # otherwise it was deleted
+    # A rescue has reported the offsets whose objects it did not find.
+    return stream.committed_end < upload.end and not is_across_rescue(upload.stream_epoch, stream.epoch)
 
 
 def first_of_epoch(stream: Stream) -> int:

@@ -17,6 +17,7 @@ from automq_broker.engine.wal.recovery import write_durably
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.ids import Lsn
 from automq_broker.ports import WalDevice
+from automq_broker.wal.superblock import LastUpload
 from automq_broker.wal.writer import WalWriter, Write
 
 
@@ -37,6 +38,7 @@ class WalTrimmer:
         appender: Appender,
         admission: WalBackpressure,
         config: EngineConfig,
+        last_upload: Callable[[], LastUpload | None],
     ) -> None:
         self._writer = writer
         self._device = device
@@ -44,6 +46,7 @@ class WalTrimmer:
         self._appender = appender
         self._admission = admission
         self._config = config
+        self._last_upload = last_upload
         self._timer: asyncio.TimerHandle | None = None
         self._ownership_callbacks: list[Callable[[], None]] = []
         self._is_stopped = False
@@ -91,7 +94,7 @@ class WalTrimmer:
         Everything must be committed, `stop` called and no write in flight.
         """
         self.committed()  # a block without records may have been written since the last commit
-        write = self._writer.superblock(zeroed_bytes=self.zeroed_bytes, is_clean=True)
+        write = self._writer.superblock(zeroed_bytes=self.zeroed_bytes, is_clean=True, last_upload=self._last_upload())
         if write is None:
             raise Bug("another superblock is in flight beside the clean one")
         await write_durably(self._device, write.position, write.data)
@@ -106,7 +109,7 @@ class WalTrimmer:
     def _write_superblock(self) -> None:
         self._stop_timer()
         freed = self._writer.untrimmed_bytes
-        write = self._writer.superblock(zeroed_bytes=self.zeroed_bytes)
+        write = self._writer.superblock(zeroed_bytes=self.zeroed_bytes, last_upload=self._last_upload())
         if write is None:  # one is in flight, and two concurrent writes could both be torn
             loop = asyncio.get_running_loop()
             self._timer = loop.call_later(0.01, self._write_superblock)

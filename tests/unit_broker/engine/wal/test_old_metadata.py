@@ -17,6 +17,7 @@ from fakes.virtual_time import run_virtual
 from unit_broker.engine.lifecycle.takeover_support import produce
 from unit_broker.engine.wal.old_metadata_support import forked
 from unit_broker.engine.wal.wal_support import TOPIC, appending, topic
+from unit_broker.offline.rescue.holes_support import rescued
 
 TOPIC_ID = uuid.UUID(int=1)
 
@@ -60,6 +61,83 @@ def test_start_on_a_head_from_before_the_last_upload_reports_the_gap_and_fix(has
                     Refused, match=r"older than the WAL of node 1: .* t-0 \(stream 1\) at 0\. .* rescue"
                 ):
                     await life.start()
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("has_disk", [True, False], ids=["disk", "bulks"])
+@pytest.mark.parametrize("is_flushed", [False, True], ids=["crash", "stop"])
+@pytest.mark.parametrize("before", ["the topic was made", "the upload"])
+def test_an_older_head_is_refused_although_the_wal_has_no_record_left(before, is_flushed, has_disk):
+    async def scenario():
+        world = World(has_disk=has_disk)
+        async with world.life() as life:
+            await life.start()
+            older = world.store.data("meta/head")
+            await topic(life)
+            if before == "the upload":
+                await appending(life)
+                await life.running.engine.uploader.upload_all()
+                older = world.store.data("meta/head")
+            await appending(life)
+            await life.running.engine.uploader.upload_all()
+            await asyncio.sleep(60)
+            if is_flushed:
+                await engine_start.stop(life.running)
+        world.store.plant("meta/head", older)
+        for _ in range(2):
+            async with world.life() as life:
+                with pytest.raises(Refused, match=r"older than the WAL of node 1: its last upload.* rescue"):
+                    await life.start()
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("has_disks", [True, False], ids=["disk", "bulks"])
+def test_takeover_of_an_empty_wal_fails_on_an_older_head(has_disks):
+    async def scenario():
+        cluster = Cluster(has_disks=has_disks)
+        async with cluster.running():
+            first = await cluster.start(1)
+            await first.serves(await cluster.make_topic("t", 1, owner=1))
+            older = cluster.store.data("meta/head")
+            await produce(first, 0, [], 3)
+            await first.run(first.running.engine.uploader.upload_all())
+            await asyncio.sleep(60)
+            await first.die()
+        await cluster.control.stop()
+        cluster.store.plant("meta/head", older)
+        async with cluster.running():
+            adopter = cluster.node(1)
+            with pytest.raises(NotAdoptable, match="its last upload"):
+                await adopter.run(adopter.adopt(await cluster.take_over(1, 1)))
+            await adopter.die()
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("is_object_lost", [False, True])
+def test_a_rescue_ends_the_refusal_of_an_empty_wal(is_object_lost):
+    async def scenario():
+        world = World()
+        async with world.life() as life:
+            await life.start()
+            await topic(life)
+            for _ in range(2):
+                older, known = world.store.data("meta/head"), set(world.store.keys("data/"))
+                await appending(life)
+                await life.running.engine.uploader.upload_all()
+            await engine_start.stop(life.running)
+        world.store.plant("meta/head", older)
+        async with world.life() as life:
+            with pytest.raises(Refused, match="its last upload"):
+                await life.start()
+        for key in set(world.store.keys("data/")) - known if is_object_lost else ():
+            del world.store.objects[key]
+        await rescued(world.store, [life.device])
+        async with world.life() as life:
+            await life.start()
+            assert life.control.state.streams[1].committed_end == (1 if is_object_lost else 2)
 
     run_virtual(scenario())
 
