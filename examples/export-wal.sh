@@ -4,7 +4,7 @@
 #   export-wal.sh NAMESPACE BROKER_POD PERSISTENT_VOLUME TOPIC [USER_SECRET]
 #
 # The pod is a copy of BROKER_POD, which may be any broker of the cluster, so it has the brokers' image, settings and access to
-# the bucket. USER_SECRET is the Secret of an AutoMQUser that may write to TOPIC; a cluster without authentication needs none.
+# the bucket. USER_SECRET is the Secret of an AutoMQUser that may write to TOPIC and alter its configs, if clients log in.
 # The script needs kubectl and jq. It leaves the volume unchanged, and bound to the PVC export-PERSISTENT_VOLUME.
 set -euo pipefail
 if (($# < 4 || $# > 5)); then
