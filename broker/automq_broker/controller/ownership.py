@@ -12,8 +12,8 @@ secret, and writes the id of its data directory instead. A starting process is a
 This also protects the WALs. A broker claims its WAL only after a controller has registered it, and an adopter only after
 it has passed this check.
 
-A head without verifiers has no owner yet, and belongs to its next controller. `automq restore`, `automq rescue` and
-releases up to 0.3.0 write such heads.
+A head without verifiers has no owner yet, and belongs to its next controller. `automq restore`, the rescue of a lost
+head and releases up to 0.3.0 write such heads.
 """
 
 import asyncio
@@ -122,12 +122,15 @@ class OwnershipCheck:
             if _STANDALONE in head.secret_verifiers and identity.is_controller_of(head):
                 return True  # the cluster's only broker has ended, since this process has its WAL
             try:
-                node = (await load_state(bucket, head, ControllerConfig())).state.nodes.get(identity.node_id)
+                nodes = (await load_state(bucket, head, ControllerConfig())).state.nodes
             except NotFound as missing:
                 if await _has_changed(bucket, head):
                     return False
                 raise MetadataLost(f"{missing}, and meta/head needs it") from missing
-            self._has_registered_volume = node is not None and node.volume.uuid == disk_uuid
+            if (node := nodes.get(identity.node_id)) is not None:
+                self._has_registered_volume = node.volume.uuid == disk_uuid
+            else:  # a rescue drops all registrations, but only a registered broker writes the cluster's id into its WAL
+                self._has_registered_volume = not nodes and identity.wal_cluster_id == head.cluster_id
         if not (needed_s := await self.silence_needed_s(head)):
             return True
         await self._watch(bucket, head, needed_s, is_candidate=identity.is_candidate)

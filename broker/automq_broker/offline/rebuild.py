@@ -113,8 +113,11 @@ async def carry_out(
         await retrying.put(data_key(each.row.object_id), each.encoded.segments)
     nonce = f"{rng.getrandbits(128):032x}"
     seq, epoch = await last_commit(bucket) + 1, state.last_epoch
+    verifiers: tuple[str, ...] = ()
     if seen is not None and seen.head is not None:
         seq, epoch = max(seq, seen.head.seq + 1), max(epoch, seen.head.epoch + 1)
+        if seen.head.cluster_id == state.cluster_id:  # the cluster keeps its owner (`controller.ownership`)
+            verifiers = seen.head.secret_verifiers
     key = snapshot_key(seq, nonce)
     await retrying.put(key, list(encode_snapshot(state)))
     head = Head(
@@ -127,6 +130,7 @@ async def carry_out(
         is_released=True,
         snapshot=key,
         snapshot_seq=seq,
+        secret_verifiers=verifiers,
     )
     await _put_head(bucket, retrying, head, seen)
     return head, state

@@ -17,6 +17,7 @@ from automq_broker.objects.keys import HEAD_KEY, wal_claim_key, wal_segment_key
 from fakes.coordinators.group_broker import story
 from fakes.metadata.cluster_world import ClusterWorld
 from fakes.storage.memory_bucket import MemoryBucket, MemoryStore
+from unit_broker.offline.rescue.holes_support import rescued
 
 NAMED = {"names_cluster": True}
 REGISTERED = {"disk_uuid": UUID(int=0xD000)}
@@ -179,6 +180,23 @@ async def test_a_registered_volume_gives_its_stopped_cluster_a_new_secret():
     await stopped(world, ["lost"], True)
     await world.joined(0, wal=world.heads()[-1].cluster_id, ownership=check(["new"], **REGISTERED))
     assert await seconds_of(world.joined(1, ownership=check(["new"]))) < 1
+
+
+@pytest.mark.parametrize("theirs", [["production"], []], ids=["cluster", "standalone"])
+@pytest.mark.parametrize("has_kept", ["its secret or directory", "its volume"])
+@story
+async def test_a_rescue_that_replaces_the_head_keeps_the_owner(theirs, has_kept):
+    world = ClusterWorld()
+    await stopped(world, theirs, True, directory_id="production")
+    await rescued(world.store)
+    with pytest.raises(Refused, match="belongs to the stopped cluster"):
+        await world.started(0, ownership=check(["staging"]))
+    owner = (
+        check(theirs and ["new"], **REGISTERED)
+        if has_kept == "its volume"
+        else check(theirs, directory_id="production")
+    )
+    assert (await world.joined(0, wal=world.heads()[-1].cluster_id, ownership=owner)).node.is_active_controller
 
 
 @story
