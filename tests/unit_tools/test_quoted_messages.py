@@ -17,6 +17,8 @@ PAGES = (
     "operate/automq-up.md",
     "operate/repair.md",
     "operate/backup-and-restore.md",
+    "operate/copy-a-cluster.md",
+    "operate/restore-metadata.md",
     "reference/storage.md",
 )
 NOT_A_MESSAGE = re.compile(r"(automq|kubectl|helm|curl|fuser|sum) |kafka-|--|.*automq_\w|[\w.]+: \w+$|\d+ / \(")
