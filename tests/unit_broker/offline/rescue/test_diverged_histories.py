@@ -137,8 +137,11 @@ def test_uploads_missing_from_the_old_head_win_over_a_wal(uploader, uploaded, lo
             await nodes[uploader].serves(streams)
             await nodes[uploader].running.engine.partition("t", 0).append(batch(0, count=uploaded))
             await nodes[uploader].running.engine.uploader.upload_all()
-            nodes[uploader].running.engine.uploader.last_upload = None  # as in earlier releases, or it would not start
             await asyncio.sleep(60)
+            # Only the WAL of an earlier release, which does not record its last upload, starts on the older head.
+            nodes[uploader].running.engine.uploader.last_upload = None
+            nodes[uploader].running.engine.wal_trimmer.repeat_superblock()
+            await asyncio.sleep(1)
             await asyncio.gather(*(node.die() for node in nodes.values()))
         await cluster.control.stop()
         cluster.store.plant("meta/head", older)
