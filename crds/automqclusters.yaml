@@ -2685,6 +2685,7 @@ spec:
                 type: object
                 description: How the operator recovers a failed broker.
                 default:
+                  unattended: true
                   restartGraceSeconds: 60
                   silenceSeconds: 30
                   maxConcurrent: 2
@@ -2699,7 +2700,8 @@ spec:
                     description: If true, a broker that has been silent for 12 s loses its pod and its WAL volume without
                       proof of death, provided that the volume's driver attaches it to only one node at a time (EBS, GCE Persistent
                       Disk, Azure Disk). No record is lost if the broker still runs. If false, the failover of a volume waits
-                      for proof. If unset, it is on for clusters that release 0.3.0 or later created, and off for older ones.
+                      for proof.
+                    default: true
                   restartGraceSeconds:
                     type: integer
                     minimum: 0
@@ -2907,10 +2909,6 @@ spec:
               defaultVersion:
                 type: string
                 description: The version used while spec.version is unset. Empty if it is set.
-              defaultUnattended:
-                type: boolean
-                description: The value used while spec.failover.unattended is unset. It is absent, and so false, if an older
-                  release created the cluster.
               zones:
                 type: array
                 description: The zones with their ranges of broker ids.
@@ -2959,10 +2957,6 @@ spec:
                 type: string
                 description: The Kafka cluster id, recorded once. To discard it, set the annotation automq.io/forget-cluster
                   to this id.
-              clusterIdCheckedBy:
-                type: string
-                description: The image whose brokers verify at startup that the bucket holds this cluster. Unset for 0.1.0,
-                  and until all brokers run one image.
               recovering:
                 type: integer
                 description: Number of recoveries in progress.
@@ -6013,6 +6007,7 @@ spec:
                 type: object
                 description: How the operator recovers a failed broker.
                 default:
+                  unattended: true
                   restartGraceSeconds: 60
                   silenceSeconds: 30
                   maxConcurrent: 2
@@ -6027,7 +6022,8 @@ spec:
                     description: If true, a broker that has been silent for 12 s loses its pod and its WAL volume without
                       proof of death, provided that the volume's driver attaches it to only one node at a time (EBS, GCE Persistent
                       Disk, Azure Disk). No record is lost if the broker still runs. If false, the failover of a volume waits
-                      for proof. If unset, it is on for clusters that release 0.3.0 or later created, and off for older ones.
+                      for proof.
+                    default: true
                   restartGraceSeconds:
                     type: integer
                     minimum: 0
@@ -6235,10 +6231,6 @@ spec:
               defaultVersion:
                 type: string
                 description: The version used while spec.version is unset. Empty if it is set.
-              defaultUnattended:
-                type: boolean
-                description: The value used while spec.failover.unattended is unset. It is absent, and so false, if an older
-                  release created the cluster.
               zones:
                 type: array
                 description: The zones with their ranges of broker ids.
@@ -6287,10 +6279,6 @@ spec:
                 type: string
                 description: The Kafka cluster id, recorded once. To discard it, set the annotation automq.io/forget-cluster
                   to this id.
-              clusterIdCheckedBy:
-                type: string
-                description: The image whose brokers verify at startup that the bucket holds this cluster. Unset for 0.1.0,
-                  and until all brokers run one image.
               recovering:
                 type: integer
                 description: Number of recoveries in progress.

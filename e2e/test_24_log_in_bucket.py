@@ -44,7 +44,6 @@ def test_dead_brokers_wal_is_taken_over_in_another_zone_without_a_volume(
     for stage in status(kubectl)["recoveries"][-1]["stages"]:
         figure(f"of these: {stage['name']}", stage["seconds"])
     assert brokers(kubectl)[pod] == other.name
-    assert status(kubectl).get("clusterIdCheckedBy"), "the broker that came back was told the cluster's id"
     clients.judge()
     assert kubectl.list("pvc") == []
     assert disks.all(Volume) == volumes

@@ -4,7 +4,6 @@ The status says so, and a correction heals it.
 """
 
 import time
-from typing import Any
 
 import pytest
 
@@ -15,10 +14,8 @@ from e2e.cluster.layout import REGION
 from e2e.conftest import Figure, Orders
 from e2e.support import budgets
 from e2e.support.brokers import condition, has_ready, status
-from e2e.support.changes import next_image
 from e2e.support.load import LoadOn
 from e2e.support.log_in_bucket import LOG_IN_BUCKET
-from e2e.support.platform import Platform
 
 pytestmark = pytest.mark.usefixtures("machines", "operator")
 
@@ -41,23 +38,13 @@ def test_a_broker_refuses_an_empty_bucket_and_is_back_after_the_correction(
     clients.judge()
 
 
-def test_broker_of_another_image_that_creates_a_second_cluster_recovers_when_corrected(
-    kubectl: Kubectl, orders: Orders, figure: Figure, platform: Platform
-) -> None:
-    orders(**LOG_IN_BUCKET)
-    assert mispoint(kubectl, image=next_image(platform)) == "AnotherCluster"
-    figure(
-        "endpoint of a second cluster corrected -> three brokers are healthy", correct(kubectl), most=budgets.CORRECTED
-    )
-
-
-def mispoint(kubectl: Kubectl, **spec: Any) -> str:
+def mispoint(kubectl: Kubectl) -> str:
     """Point the resource at the other store once brokers know their cluster id. Return the resulting condition's reason."""
-    waiting.until(lambda: status(kubectl).get("clusterIdCheckedBy"), "brokers are told", seconds=budgets.SET)
+    waiting.until(lambda: status(kubectl).get("clusterId"), "the cluster id is known", seconds=budgets.SET)
     store, name = client("s3", OTHER_STORE), kubectl.get("amq", "orders")["spec"]["storage"]["s3"]["bucket"]
     if name not in [each["Name"] for each in store.list_buckets()["Buckets"]]:
         store.create_bucket(Bucket=name, CreateBucketConfiguration={"LocationConstraint": REGION})
-    kubectl.patch("amq", "orders", {"spec": spec | {"storage": {"s3": {"endpoint": OTHER_STORE}}}})
+    kubectl.patch("amq", "orders", {"spec": {"storage": {"s3": {"endpoint": OTHER_STORE}}}})
     kubectl.wait("amq/orders", "condition=ClusterIdMismatch", seconds=budgets.CLUSTER_READY)
     return str(next(each["reason"] for each in status(kubectl)["conditions"] if each["type"] == "ClusterIdMismatch"))
 

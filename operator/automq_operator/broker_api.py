@@ -2,7 +2,6 @@
 
 import asyncio
 import http.client
-import re
 import socket
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -13,6 +12,7 @@ from urllib.parse import urlencode
 
 from automq_broker.contract import admin, metrics, readiness
 from automq_broker.contract.durability import Durability
+from prometheus_client.parser import text_string_to_metric_families
 from pydantic import ValidationError
 
 from automq_operator.world import Broker, Status
@@ -43,15 +43,6 @@ _READ = (
     metrics.CPU_SHARE,
 )
 _METRICS_PATH = "/metrics?only=" + ",".join(each.name for each in _READ)
-"""Brokers of older releases ignore the query and return all metrics."""
-_SAMPLES = {
-    each.name: re.compile(rf'\n{each.name}(?:\{{(?:(?:direction|resource)="(\w+)")?\}})? ([0-9.eE+-]+)(?=\n)'.encode())
-    for each in _READ
-}
-"""A pattern for each metric.
-
-A full page has thousands of lines, and searching for a literal prefix is much faster than parsing each line.
-"""
 
 
 class NoAnswerError(Exception):
@@ -80,7 +71,7 @@ class NotUnderstoodError(RefusedError):
 
 
 class NotServedError(RefusedError):
-    """Raised when a broker has no such route, because its release is older, or does not know the requested object."""
+    """Raised when a broker has no such route, or does not know the requested object."""
 
     reason = "NotServed"
 
@@ -96,13 +87,13 @@ class BrokerMetrics:
     bucket_in: float = 0.0
     bucket_out: float = 0.0
     secrets: float = 0.0
-    """Number of inter-broker secrets that the broker accepts; 0 for a release that reads its secret only at startup."""
+    """Number of inter-broker secrets that the broker accepts."""
     is_bucket_failing: bool = False
     is_wal_denied: bool = False
     wal_s: float | None = None
     processing_s: float | None = None
     cpu_s: float | None = None
-    """Counters whose rates are the utilisation of the WAL, request processing and CPU; None in older releases."""
+    """Counters whose rates are the utilisation of the WAL, request processing and CPU; None if not reported."""
 
     @property
     def network_in(self) -> float:
@@ -212,12 +203,11 @@ class BrokerApi:
             return None
         if status != 200:
             return None
-        page = b"\n" + body
         try:
             found = {
-                (name, label.decode()): float(value)
-                for name, pattern in _SAMPLES.items()
-                for label, value in pattern.findall(page)
+                (sample.name, sample.labels.get("direction") or sample.labels.get("resource", "")): sample.value
+                for family in text_string_to_metric_families(body.decode())
+                for sample in family.samples
             }
         except ValueError:
             return None
@@ -335,33 +325,13 @@ async def drain(brokers: Changes, answering: Sequence[int], node_id: int) -> Non
 
     Raises NoAnswerError or RefusedError.
     """
-    await _in_own_name(brokers, answering, admin.DrainRequest(node_id=node_id))
+    await brokers.change(answering, admin.DRAIN, admin.Drained, admin.DrainRequest(node_id=node_id, by=_OPERATOR))
 
 
-async def uncordon(brokers: Changes, answering: Sequence[int], node_id: int, *, is_named: bool) -> None:
-    """Uncordon the broker. A named cordon stays if a person has taken it over. Raises NoAnswerError or RefusedError."""
-    request = admin.DrainRequest(node_id=node_id, is_cancelled=True)
-    if is_named:
-        await _in_own_name(brokers, answering, request)
-    else:
-        await brokers.change(answering, admin.DRAIN, admin.Drained, request)
-
-
-async def _in_own_name(brokers: Changes, answering: Sequence[int], question: admin.DrainRequest) -> None:
-    silence: NoAnswerError | None = None
-    for each in answering:
-        try:
-            await brokers.change((each,), admin.DRAIN, admin.Drained, question.model_copy(update={"by": _OPERATOR}))
-            return
-        except NotUnderstoodError:
-            continue
-        except NoAnswerError as error:
-            silence = error
-    if silence is not None:
-        raise silence
-    # Every broker, including the one that described the cluster, is too old for named cordons. Memory.cordons records
-    # this cordon instead.
-    await brokers.change(answering, admin.DRAIN, admin.Drained, question)
+async def uncordon(brokers: Changes, answering: Sequence[int], node_id: int) -> None:
+    """Lift the operator's cordon. It stays if a person has taken it over. Raises NoAnswerError or RefusedError."""
+    request = admin.DrainRequest(node_id=node_id, is_cancelled=True, by=_OPERATOR)
+    await brokers.change(answering, admin.DRAIN, admin.Drained, request)
 
 
 def as_seen(broker: admin.Broker) -> Broker:
@@ -375,7 +345,7 @@ def as_seen(broker: admin.Broker) -> Broker:
         partitions_assigned=broker.partitions_assigned,
         partitions_open=broker.partitions_open,
         is_cordoned=broker.is_cordoned,
-        is_cordon_ours=None if broker.cordoned_by is None else broker.cordoned_by == _OPERATOR,
+        is_cordon_ours=broker.is_cordoned and broker.cordoned_by == _OPERATOR,
         is_clean=broker.is_clean,
         takeover=broker.rescue,
         is_wal_in_bucket=bool(broker.is_wal_in_bucket),

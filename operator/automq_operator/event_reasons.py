@@ -69,7 +69,6 @@ class EventReason(StrEnum):
     ROLLOUT_WAITING = "RolloutWaiting", _NORMAL, "A rollout waits for other work, a maintenance window or a pause"
     ROLLOUT_HALTED = "RolloutHalted", _WARNING, "A rollout has stopped, because the next restart would be unsafe"
     CONFIG_CHANGED = "ConfigChanged", _NORMAL, "Dynamic configs were changed on all brokers"
-    CONFIG_NOT_APPLIED = "ConfigNotApplied", _WARNING, "The brokers are too old for a dynamic config"
     TOPIC_POLICIES_CHANGED = "TopicPoliciesChanged", _NORMAL, "The policies in `topicPolicies` were applied"
     HOLDS_RELEASED = "HoldsReleased", _NORMAL, "The holds in `restore.release` were released"
     FEATURES_UPGRADED = "FeaturesUpgraded", _NORMAL, "Feature levels were raised"

@@ -10,7 +10,6 @@ class Missing(StrEnum):
     PAUSED = "Paused"
     VOLUME_NOT_REGIONAL = "VolumeNotRegional"
     UNATTENDED_OFF = "UnattendedOff"
-    UNATTENDED_NOT_SET = "UnattendedNotSet"
     VOLUME_NOT_EXCLUSIVE = "VolumeNotExclusive"
     PERMISSION = "PermissionMissing"
     OTHER_BROKER = "NoOtherBroker"
@@ -37,7 +36,7 @@ class FailoverReadiness:
     gaps: tuple[Gap, ...]
     """The gaps, in the order of `Missing`."""
     is_unattended: bool
-    """The effective value of failover.unattended."""
+    """The value of failover.unattended."""
 
     @property
     def not_ready(self) -> frozenset[int]:

@@ -91,7 +91,6 @@ class Gate(StrEnum):
     FORM = "form", Report(EventReason.ROLLOUT_WAITING)
     MOVING = "moving", Report(EventReason.ROLLOUT_WAITING)
     OLD_FORM = "old form", Report(EventReason.ROLLOUT_WAITING, _CONFIG_NOT_APPLIED, "AfterRollout")
-    OLD_BROKERS = "old brokers", Report(EventReason.CONFIG_NOT_APPLIED, _CONFIG_NOT_APPLIED, "BrokersTooOld")
 
     # Scaling
     BOUNDS = "bounds", Report(EventReason.SCALING_LIMITED, SCALING_LIMITED, "AutoscalerBounds")

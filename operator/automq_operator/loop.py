@@ -14,7 +14,6 @@ from typing import Protocol
 
 from automq_operator.decide.model import Plan, Policy
 from automq_operator.decide.plan import plan
-from automq_operator.decide.scaling.cordons import without_lifted
 from automq_operator.persisted_state import Memory
 from automq_operator.steps import Step, StepFailure
 from automq_operator.world import World
@@ -70,9 +69,6 @@ async def reconcile(platform: Platform, reporter: Reporter, policy: Policy, now:
             await platform.act(step)
         except StepFailedError as error:
             failures[step] = error.failure
-    after = without_lifted(planned.memory, (step for step in planned.steps if step not in failures))
-    if after != planned.memory:
-        await platform.remember(after)
     reporter.reconciled(world, planned, failures)
     return planned
 

@@ -53,6 +53,8 @@ FORGET_CLUSTER: Final = f"{PREFIX}/forget-cluster"
 
 If left in place, it does not affect the next cluster.
 """
+BROKERS_TOO_OLD: Final = "BrokersTooOld"
+"""The reason of a cluster's conditions while its brokers are too old. No topic, user or link is sent to them."""
 CLUSTER_MISMATCH: Final = "ClusterIdMismatch"
 """Condition of an AutoMQCluster: the bucket does not hold the cluster that the status names."""
 ANOTHER_CLUSTER: Final = "AnotherCluster"
@@ -78,7 +80,7 @@ BACKUP_TARGET: Final = f"{PREFIX}/backup-target"
 WAL_SIZE: Final = f"{PREFIX}/wal-size"
 """Annotation of a broker pod: the WAL volume size to use. A broker uses a larger size from its next start."""
 ACCOUNT: Final = f"{PREFIX}/account"
-"""Annotation of StatefulSets and broker pods: a digest of the ServiceAccount's annotations.
+"""Annotation of pods: a digest of the ServiceAccount's annotations.
 
 Cloud providers derive a pod's identity from those annotations when the pod is created, so a change needs a new pod.
 """

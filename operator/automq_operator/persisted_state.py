@@ -184,12 +184,6 @@ class Memory:
     silences: tuple[Silence, ...] = ()
     drains: tuple[int, ...] = ()
     """The brokers that the operator is draining because they will leave."""
-    cordons: tuple[int, ...] | None = None
-    """The brokers that the operator cordoned and whose cordon records no owner.
-
-    None in the state of an older operator, which regarded the cordon of every broker that it drained or restarted as
-    its own.
-    """
     rolling: int | None = None
     """The broker that the rollout works on."""
     failed_revision: str = ""

@@ -220,10 +220,6 @@ class AutoMQClusterStatus(_Part):
     """Image version that all brokers run or are being updated to."""
     default_version: str = ""
     """The version used while spec.version is unset. Empty if it is set."""
-    default_unattended: bool | None = None
-    """The value used while spec.failover.unattended is unset. It is absent, and so false, if an older release created the
-    cluster.
-    """
     zones: list[ZoneStatus] = []
     """The zones with their ranges of broker ids."""
     zone_spread: str = ""
@@ -236,11 +232,6 @@ class AutoMQClusterStatus(_Part):
     """URL of the built-in schema registry, if it is enabled."""
     cluster_id: str = ""
     """The Kafka cluster id, recorded once. To discard it, set the annotation automq.io/forget-cluster to this id."""
-    cluster_id_checked_by: str | None = None
-    """The image whose brokers verify at startup that the bucket holds this cluster.
-
-    Unset for 0.1.0, and until all brokers run one image.
-    """
     recovering: int = 0
     """Number of recoveries in progress."""
     brokers: list[BrokerStatus] = []
@@ -340,7 +331,7 @@ class AutoMQTopicStatus(_Part):
     other_config: list[str] = []
     """Names of the configs that others have set. The operator leaves them alone."""
     durability: TopicDurabilityStatus | None = None
-    """The topic's durability, unless the brokers are too old to report it."""
+    """The topic's durability."""
     table: TopicTableStatus | None = None
     """The topic's Iceberg table, if it has one. It is refreshed every minute, and does not affect the Ready condition."""
     trash: list[TrashedTopicStatus] | None = None

@@ -229,8 +229,6 @@ class UncordonBroker:
 
     node_id: int
     reason: str
-    is_named: bool = False
-    """Whether the cordon records the operator as its owner. Otherwise only the operator's memory does."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -239,17 +239,17 @@ class Broker:
     partitions_assigned: int = 0
     partitions_open: int = 0
     is_cordoned: bool = False
-    is_cordon_ours: bool | None = None
-    """Whether the cordon records the operator as its owner. None for older brokers, whose cordons record no owner."""
+    is_cordon_ours: bool = False
+    """Whether the operator has cordoned the broker. It lifts only its own cordons, never a person's."""
     is_clean: bool = False
     """Whether the broker's whole WAL is uploaded to the bucket."""
     takeover: UUID | None = None
     is_wal_in_bucket: bool = False
-    """Always False for older brokers. Planners use `World.is_wal_in_bucket`."""
+    """Planners use `World.is_wal_in_bucket`."""
     is_regional: bool = False
-    """Whether the broker's WAL survives the loss of its zone. Always False for older brokers."""
+    """Whether the broker's WAL survives the loss of its zone."""
     internal_partitions: tuple[tuple[str, int], ...] = ()
-    """How many partitions of each internal topic the broker has. Empty for older brokers."""
+    """How many partitions of each internal topic the broker has."""
 
     @property
     def is_wal_given_up(self) -> bool:
@@ -378,7 +378,7 @@ class Load:
     wal: float | None = None
     processing: float | None = None
     cpu: float | None = None
-    """The utilisation of the WAL, processing and CPU, 1.0 at the limit; None if not reported, as by older releases."""
+    """The utilisation of the WAL, processing and CPU, 1.0 at the limit; None if not reported."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -452,7 +452,7 @@ class World:
     While all is well, only the controller may have been asked.
     """
     unstuck: frozenset[int] = frozenset()
-    """The responding brokers that report no failed or stalled takeover. Those of release 0.3.0 report nothing."""
+    """The responding brokers that report no failed or stalled takeover."""
     metadata_at: float | None = None
     """When the metadata was requested; None if that was just now. A silent broker delays the rest of an observation."""
     brokers: tuple[Broker, ...] = ()
@@ -527,7 +527,11 @@ class World:
     """None unless the cluster is being restored or was restored."""
     holds_to_release: tuple[str, ...] = ()
     pause_reason: str = ""
-    """Why nothing may be changed: the cluster is paused, or its bucket belongs to another resource."""
+    """Why nothing may be changed: the cluster is paused, its brokers are too old, or its bucket belongs to another
+    resource.
+    """
+    has_old_brokers: bool = False
+    """Whether a broker's release is too old for this operator, which pauses the cluster."""
     is_deleting: bool = False
     """Whether the cluster is being deleted."""
     rolls_downwards: bool = False

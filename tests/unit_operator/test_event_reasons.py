@@ -25,7 +25,7 @@ PUBLIC_NAMES = {
         controller cut off; zone unreachable; restart grace; brake; survivors busy;
         volume; untried form; not wanted; zone without survivor; adopter without a machine; log out of reach; missed;
         log at stake; cannot start; backoff; init container; not ready; not placed; not well; failed form; retention;
-        volume deleted; growing; form; moving; old form; old brokers; bounds; simulation; pause; saturated; held;
+        volume deleted; growing; form; moving; old form; bounds; simulation; pause; saturated; held;
         platform; brokers; volumes; volumes kept; busy; limit; paused; window""",
     ),
     "stages": (
@@ -47,7 +47,7 @@ PUBLIC_NAMES = {
         {each for each in EventReason if each.severity is Severity.WARNING},
         """BrokerUnresponsive; BrokerExited; FencingPending; FailoverStarted; FailoverPaused; WALUnavailable;
         ZoneUnreachable; NodeOutOfService; BrokerNotReady; BrokerUnschedulable; PodCannotStart; RolloutHalted;
-        ConfigNotApplied; ScalingLimited; BrokersSaturated; VolumeDeleted; VolumeKept; WALRetained; StepFailed;
+        ScalingLimited; BrokersSaturated; VolumeDeleted; VolumeKept; WALRetained; StepFailed;
         ReconciliationFailed""",
     ),
     "Normal Events": (
@@ -93,7 +93,6 @@ def test_released_names_stay(kind):
         ("broker 1", "paused", {}),
         ("broker 1", "busy", {}),
         ("end", "volumes kept", {"WALRetained": "NotKnownToBeClean"}),
-        ("configs", "old brokers", {"ConfigNotApplied": "BrokersTooOld"}),
         ("configs", "old form", {"ConfigNotApplied": "AfterRollout"}),
     ],
 )

@@ -117,7 +117,7 @@ spec:
                   type: string
               durability:
                 type: object
-                description: The topic's durability, unless the brokers are too old to report it.
+                description: The topic's durability.
                 properties:
                   wanted:
                     type: string
@@ -375,7 +375,7 @@ spec:
                   type: string
               durability:
                 type: object
-                description: The topic's durability, unless the brokers are too old to report it.
+                description: The topic's durability.
                 properties:
                   wanted:
                     type: string

@@ -25,7 +25,6 @@ from automq_operator.observe.secrets.certificates import (
     BadSecretError,
     RenewalStep,
     due,
-    must_be_released,
     pem,
     read_authority,
     refusal,
@@ -60,8 +59,6 @@ async def renew_authority(context: StepContext) -> None:
     if made is not None:
         done = wanted if step is requested(authority, wanted) else authority.rotation
         await write_secret(secret, made | ({names.ROTATION_KEY: done.encode()} if done else {}), context)
-    elif must_be_released(secret, context.cluster):
-        await keep_secret(secret, context)
     elif names.may_be_pruned(secret):
         await _patch(secret, {"/metadata/annotations": names.unpruned_annotations(secret)}, context)
 
@@ -101,12 +98,13 @@ async def leave_internal_secret(context: StepContext) -> None:
 async def apply_ca_deletion_policy(context: StepContext) -> None:
     """Apply deletionPolicy to the CA's Secret when the cluster is deleted.
 
-    The operator may not delete Secrets, so it makes the resource the owner of a Secret that should be deleted.
+    The operator may not delete Secrets, so it makes the resource the owner of a Secret that should be deleted. The
+    policy may change to Retain after that, while the deletion still waits.
     """
     cluster = context.cluster
     try:
         secret = await context.api.get(kube.SECRET, cluster.namespace, names.authority_secret(cluster.name))
-        if must_be_released(secret, cluster):
+        if cluster.spec.deletion_policy == "Retain" and is_owned_by(secret, context.snapshot.resource):
             await _release(secret, context)
         elif _takes_authority_along(context) and names.is_orphan(secret, names.labels(cluster.name)):
             await _patch(secret, {"/metadata/ownerReferences": [cluster.owner()]}, context)

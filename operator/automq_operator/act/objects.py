@@ -339,11 +339,10 @@ async def _update_pod_finalizer(pod: Object, context: StepContext) -> None:
 
 
 async def _initialize_resource(context: StepContext) -> None:
-    """Record the zones' node id ranges and the failover default in the status, then add the cluster's finalizer."""
+    """Record the zones' node id ranges in the status, then add the cluster's finalizer."""
     resource, metadata = context.snapshot.resource, context.snapshot.resource["metadata"]
     zones = [{"name": each, "base": base} for each, base in bases_of(context.snapshot, context.cluster.spec).items()]
-    recorded = {"zones": zones, **({"defaultUnattended": True} if context.cluster.is_unattended_by_default else {})}
-    change = {"op": "add", "path": "/status", "value": (resource.get("status") or {}) | recorded}
+    change = {"op": "add", "path": "/status", "value": (resource.get("status") or {}) | {"zones": zones}}
     namespace, name = metadata["namespace"], metadata["name"]
     resource = await context.api.patch(kube.CLUSTER, namespace, name, [*_same(resource), change], "status")
     present = metadata.get("finalizers", [])

@@ -26,5 +26,5 @@ async def announce(before: int, after: int, reason: str, context: StepContext) -
     try:
         async with asyncio.timeout(_TIMEOUT_S):
             await context.brokers.change(context.answering, admin.SCALING, admin.Decision, request)
-    except (NoAnswerError, RefusedError, TimeoutError) as error:  # brokers of older releases refuse
+    except (NoAnswerError, RefusedError, TimeoutError) as error:
         log.info("%s: could not report the reason for scaling to the brokers: %r", context.cluster.name, error)

@@ -108,7 +108,7 @@ async def _call_admin_api(
         case DrainBroker():
             await broker_api.drain(context.brokers, context.answering, step.node_id)
         case UncordonBroker():
-            await broker_api.uncordon(context.brokers, context.answering, step.node_id, is_named=step.is_named)
+            await broker_api.uncordon(context.brokers, context.answering, step.node_id)
         case ForgetBroker():
             request = admin.ForgetRequest(node_id=step.node_id)
             await context.brokers.change(context.answering, admin.FORGET, admin.Forgotten, request)

@@ -22,7 +22,6 @@ from automq_operator.decide.rollout.planner import plan_rollout, why_rolling
 from automq_operator.decide.rollout.stateful_sets import with_pod_actions
 from automq_operator.decide.rollout.topic_policies import plan_topic_policies
 from automq_operator.decide.scaling.autoscaler import current_utilisation, plan_scale, plan_second_scale
-from automq_operator.decide.scaling.cordons import with_cordons
 from automq_operator.decide.scaling.drain import plan_drain, why_draining
 from automq_operator.gates import Gate
 from automq_operator.names import Pool
@@ -81,7 +80,7 @@ def _plan(world: World, now: float, policy: Policy) -> Plan:
     retire = plan_retire(world) if policy.retires_volumes else Plan()
     plans = objects, failover, hosts, configs, drain, rollout, scale, second_scale, departed, features, retire
     planned = merge((*plans, plan_topic_policies(world), plan_holds(world)), configs.memory)
-    return replace(planned, memory=with_cordons(world, planned.memory, planned.steps), paused=policy.paused)
+    return replace(planned, paused=policy.paused)
 
 
 def merge(plans: tuple[Plan, ...], memory: Memory) -> Plan:

@@ -148,14 +148,14 @@ class EntityReconciler:
             return await self.settle(resources, owner, brokers, answering)
         except (NoAnswerError, RefusedError) as error:
             self.shared.expire_secret(self.namespace, self.cluster)
-            is_old = isinstance(error, RefusedError)
-            why = f"the brokers refuse, or are older than {self.kind.kind}s: {error}" if is_old else str(error)
+            is_refused = isinstance(error, RefusedError)
+            why = f"the brokers refuse: {error}" if is_refused else str(error)
             verdict = ReadyCondition(False, "NoBrokerAnswers", why)
             if (owner.get("status") or {}).get("clusterId"):
                 await self.set_status_if_outdated(resources, verdict)
             else:  # their statuses describe another cluster, because changing a label does not raise the generation
                 await each_of(resources, lambda each: self.set_status(each, verdict))
-            return IDLE_S if is_old and not resources else SOON_S
+            return IDLE_S if is_refused and not resources else SOON_S
 
     async def _admit(self, resources: Sequence[Object], policy: NamespacePolicy) -> list[Object]:
         """Return the admitted resources. The others get a status and lose their finalizer, which needs no broker.
@@ -290,14 +290,15 @@ class EntityReconciler:
 
 
 def _check_serves(status: Object) -> None:
-    """Raise NoAnswerError unless the expected cluster is serving.
+    """Raise NoAnswerError unless the expected cluster is serving, on a supported release.
 
     Topics and users would draw clients to a cluster created by mistake.
     """
     if not status.get("clusterId"):
         raise NoAnswerError("the cluster has not started serving yet")
     for each in status.get("conditions") or ():
-        if (each["type"], each["reason"]) == (names.CLUSTER_MISMATCH, names.ANOTHER_CLUSTER):
+        is_another = (each["type"], each["reason"]) == (names.CLUSTER_MISMATCH, names.ANOTHER_CLUSTER)
+        if is_another or each["reason"] == names.BROKERS_TOO_OLD:
             raise NoAnswerError(each["message"])
 
 

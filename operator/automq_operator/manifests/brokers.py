@@ -7,7 +7,7 @@ from typing import Final
 
 from automq_operator import names
 from automq_operator.manifests.cluster import Cluster, Manifest, Zone
-from automq_operator.manifests.pods import account_digest, broker_template, pool_labels
+from automq_operator.manifests.pods import broker_template, pool_labels
 
 ABOVE_ALL: Final = 100_000
 """A rolling update partition above every ordinal, so that a recreated pod keeps its old revision until its turn."""
@@ -44,7 +44,8 @@ def statefulset(
     """
     labels = names.labels(cluster.name) | pool_labels(cluster) | ({names.ZONE_LABEL: zone.name} if zone.name else {})
     former = {names.FORMER_PLACEMENT: former_placement} if former_placement else {}
-    noted = {"annotations": {names.ACCOUNT: account_digest(cluster)} | former | _pool_spec(cluster)}
+    annotations = former | _pool_spec(cluster)
+    noted = {"annotations": annotations} if annotations else {}
     return {
         "apiVersion": "apps/v1",
         "kind": "StatefulSet",

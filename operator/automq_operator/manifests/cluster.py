@@ -7,13 +7,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from automq_broker.contract import admin
-
 from automq_operator import names
 from automq_operator.manifests.storage import data_uri, further_uri
 from automq_operator.names import Pool
 from automq_operator.quantity import parse, size_bytes
-from automq_operator.spec import GROUP, KIND, VERSION, AutoMQClusterSpec, Listener, Relay
+from automq_operator.spec import GROUP, KIND, VERSION, AutoMQClusterSpec, Relay
 
 Manifest = dict[str, Any]
 
@@ -63,7 +61,6 @@ class PoolState:
     former: tuple[Zone, ...] = ()
     configuration: str = ""
     config_parts: int = 1
-    account: str = ""
     needed_millicores: int = 0
 
 
@@ -89,14 +86,6 @@ class Cluster:
     addresses: Mapping[tuple[str, int], tuple[str, int]] = field(default_factory=dict)
     configuration: str = ""
     """The shared part of the brokers' config files, as `config.kept` chose it; "" to derive it from the spec."""
-    counts_cleaner: bool = True
-    """False while pods keep the memory budgets of an operator that left no room for the log cleaner."""
-    has_fixed_grace: bool = False
-    """True while pods keep the fixed termination grace period of an older operator."""
-    keeps_pull_policy: bool = False
-    """True while pods keep the pull policy of an operator that did not force Never for the default image name."""
-    account: str = ""
-    """The ServiceAccount digest in the pod template; "" without annotations, and in templates of older operators."""
     config_parts: int = 1
     """The number of ConfigMaps over which the brokers' config files are spread."""
     authorities: str = ""
@@ -115,14 +104,10 @@ class Cluster:
     """The Kafka cluster id that starting brokers must find in the bucket; "" if it is not configured."""
     needed_millicores: int = 0
     """The CPU that a broker needs for `brokers.batchBytes`; 0 where that is not set."""
-    unsupported: frozenset[str] = frozenset()
-    """The capabilities that the spec needs, but the brokers' release may not have (observe.capabilities)."""
     has_relay_pods: bool = False
     """Whether a pod runs a relay, as pods do until their turn in the rollout that turns it off."""
     served_ports: frozenset[str] = frozenset()
     """The names of the ports that all broker pods have. A new listener is among them only after the rollout."""
-    is_unattended_by_default: bool = False
-    """False for a cluster that a release without unattended failover created: it was promised that nothing is forced."""
     second: PoolState | None = None
     pool: Pool = Pool.FIRST
     """The pool that `spec.brokers`, `spec.wal` and `zones` describe."""
@@ -142,11 +127,7 @@ class Cluster:
             former=second.former,
             configuration=second.configuration,
             config_parts=second.config_parts,
-            account=second.account,
             needed_millicores=second.needed_millicores,
-            counts_cleaner=True,
-            has_fixed_grace=False,
-            keeps_pull_policy=False,
         )
 
     def pool_of(self, node_id: int) -> "Cluster":
@@ -164,21 +145,15 @@ class Cluster:
         return next((each for each in self.pools if not each.has_volumes), None)
 
     @property
-    def is_unattended(self) -> bool:
-        """Whether exclusive WAL volumes are taken over without proof of death."""
-        given = self.spec.failover.unattended
-        return self.is_unattended_by_default if given is None else given
-
-    @property
     def relay(self) -> Relay | None:
         """The relay that the pod template has; None if it has none."""
         given = self.spec.relay
-        return given if given is not None and given.enabled and admin.RELAY not in self.unsupported else None
+        return given if given is not None and given.enabled else None
 
     @property
     def registry_listener(self) -> Listener | None:
         """The listener that the schema registry follows; None if the pod template has no registry."""
-        return None if admin.SCHEMA_REGISTRY in self.unsupported else self.spec.registry_listener()
+        return self.spec.registry_listener()
 
     @property
     def relay_bucket(self) -> str:

@@ -287,7 +287,7 @@ def _memory(cluster: Cluster) -> dict[str, object]:
     limit = (cluster.spec.brokers.resources.get("limits") or {}).get("memory")
     if limit is None or (total := size_bytes(limit)) < _GIB // 2:
         return {}
-    divisors = _SMALL_POD_DIVISORS if total < _GIB and cluster.counts_cleaner else _DIVISORS
+    divisors = _SMALL_POD_DIVISORS if total < _GIB else _DIVISORS
     return {name: total // divisor // _MIB * _MIB for name, divisor in divisors.items()}
 
 

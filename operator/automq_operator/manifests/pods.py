@@ -29,7 +29,7 @@ def grace_s(cluster: Cluster) -> int:
     brokers = cluster.spec.brokers
     variables = {str(each.get("name")): str(each.get("value", "")) for each in brokers.template.env}
     limit_s = shutdown_timeout.seconds(brokers.config.get(shutdown_timeout.SETTING, ""), variables)
-    if limit_s is None or cluster.has_fixed_grace:
+    if limit_s is None:
         return GRACE_S
     return max(GRACE_S, math.ceil(limit_s) + _MARGIN_S)
 
@@ -60,12 +60,6 @@ def revision(cluster: Cluster) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:10]
 
 
-def account_digest(cluster: Cluster) -> str:
-    """Return a digest of the ServiceAccount's annotations, or "" if it has none."""
-    annotations = cluster.spec.brokers.template.service_account.annotations
-    return digest_of(annotations) if annotations else ""
-
-
 def digest_of(annotations: dict[str, str]) -> str:
     """Return the value of names.ACCOUNT for a ServiceAccount with these annotations."""
     return config.digest(json.dumps(annotations, sort_keys=True))
@@ -74,7 +68,8 @@ def digest_of(annotations: dict[str, str]) -> str:
 def _template(cluster: Cluster) -> Manifest:
     given = cluster.spec.brokers.template
     noted = {names.RESTART: cluster.restart} if cluster.restart else {}
-    noted |= {names.ACCOUNT: cluster.account} if cluster.account else {}
+    account = given.service_account.annotations
+    noted |= {names.ACCOUNT: digest_of(account)} if account else {}
     noted |= {names.WAL_SIZE: cluster.spec.wal.size} if cluster.has_volumes else {}
     noted |= {names.DEFAULT_CONTAINER: names.CONTAINER} if cluster.relay else {}
     broker = _broker(cluster)
@@ -232,7 +227,6 @@ def _broker(cluster: Cluster) -> Manifest:
     return {
         "name": names.CONTAINER,
         **container_defaults(cluster),
-        **({"imagePullPolicy": cluster.spec.image_pull_policy} if cluster.keeps_pull_policy else {}),
         "args": ["serve", "--config", f"{names.CONFIG_DIR}/{names.config_file('$(NODE_ID)')}"],
         "env": [{"name": "NODE_ID", "valueFrom": index}, *rack, *environment(cluster), *given.env],
         "ports": [

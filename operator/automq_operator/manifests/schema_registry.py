@@ -19,9 +19,3 @@ def container_ports(cluster: Cluster) -> list[Manifest]:
     if cluster.registry_listener is None:
         return []
     return [{"name": names.SCHEMA_REGISTRY, "containerPort": contract.PORT}]
-
-
-def is_in(pod: Manifest) -> bool:
-    """Whether the broker of a pod with this spec serves the registry."""
-    ports = (port for each in pod["containers"] if each["name"] == names.CONTAINER for port in each.get("ports") or ())
-    return any(each.get("name") == names.SCHEMA_REGISTRY for each in ports)

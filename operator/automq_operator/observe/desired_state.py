@@ -15,12 +15,11 @@ from automq_operator.kube import Object
 from automq_operator.manifests import brokers, config, relay, zones
 from automq_operator.manifests.cluster import BOOTSTRAP, Cluster, Installation, Manifest, PoolState, Zone
 from automq_operator.manifests.manifests import RetainedFields
-from automq_operator.manifests.pods import GRACE_S, account_digest, grace_s, revision
+from automq_operator.manifests.pods import revision
 from automq_operator.names import Pool
 from automq_operator.observe.api.ownership import is_left_behind
 from automq_operator.observe.api.snapshot import Snapshot
-from automq_operator.observe.brokers.cluster_id import configured_id
-from automq_operator.observe.capabilities import unsupported
+from automq_operator.observe.brokers.cluster_id import binding_id
 from automq_operator.observe.pods.brokers import common_ports, node_id_of
 from automq_operator.observe.pods.cpu_request import millicores
 from automq_operator.observe.pods.scheduling import former_placement
@@ -166,17 +165,14 @@ def cluster_of(snapshot: Snapshot, installation: Installation, memory: Memory) -
         needed_millicores=first.needed_millicores,
         has_relay_pods=any(relay.is_in(each["spec"]) for each in snapshot.pods),
         served_ports=frozenset(common_ports(snapshot.pods)),
-        is_unattended_by_default=_is_unattended_by_default(snapshot),
     )
-    cluster = _as_it_runs(replace(cluster, unsupported=unsupported(snapshot, cluster)), snapshot)
+    cluster = _configured(cluster, snapshot)
     if spec.second_pool is not None:
         second = _pool_state(snapshot, spec.of_second_pool(), memory, Pool.SECOND)
         alone = _configured(replace(cluster, second=second).pools[-1], snapshot)
-        second = replace(
-            second, configuration=alone.configuration, config_parts=alone.config_parts, account=account_digest(alone)
-        )
+        second = replace(second, configuration=alone.configuration, config_parts=alone.config_parts)
         cluster = replace(cluster, second=second)
-    return replace(cluster, cluster_id=configured_id(snapshot, cluster))
+    return replace(cluster, cluster_id=binding_id(snapshot, cluster))
 
 
 def _pool_state(snapshot: Snapshot, spec: AutoMQClusterSpec, memory: Memory, pool: Pool) -> PoolState:
@@ -196,12 +192,6 @@ def _pool_state(snapshot: Snapshot, spec: AutoMQClusterSpec, memory: Memory, poo
             former.append(Zone(name=zone, base=base, replicas=0))
     cpu = millicores(spec.brokers.batch_bytes, spec.wal.throughput) if spec.brokers.batch_bytes else 0
     return PoolState(zones=tuple(found), former=tuple(former), needed_millicores=cpu)
-
-
-def _is_unattended_by_default(snapshot: Snapshot) -> bool:
-    """Whether the cluster is new, or its status says that a release with unattended failover created it."""
-    status = snapshot.resource.get("status") or {}
-    return bool(status.get("defaultUnattended")) or not ("zones" in status or snapshot.stateful_sets or snapshot.pods)
 
 
 def _has_ipv6_pods(snapshot: Snapshot) -> bool:
@@ -229,41 +219,12 @@ def _places(snapshot: Snapshot, bases: Mapping[str, int], pool: Pool) -> dict[st
     return found | {zone_of(each): int(each["spec"].get("replicas", 0)) for each in own}
 
 
-def _as_it_runs(cluster: Cluster, snapshot: Snapshot) -> Cluster:
-    """Return the variant of the cluster that keeps the running revision, because an operator upgrade must restart no
-    broker.
-
-    New memory budgets, a longer grace period, the pull policy Never and the ServiceAccount digest wait for a rollout
-    with another cause. A changed ServiceAccount is such a cause. Older pod templates do not record it, so the
-    StatefulSets do.
-    """
-    unnoted = _configured(cluster, snapshot)
-    current = replace(unnoted, account=account_digest(cluster))
-    zones = {each.name for each in cluster.zones}
-    in_use = [each for each in snapshot.stateful_sets if zone_of(each) in zones and pool_of(each) is Pool.FIRST]
-    if any(_annotations(each).get(names.ACCOUNT, current.account) != current.account for each in in_use):
-        return current
-    budgeted = _configured(replace(cluster, counts_cleaner=False, has_fixed_grace=True), snapshot)
-    earlier = [budgeted] if config.common(budgeted) != config.common(current) else []
-    earlier += [replace(unnoted, has_fixed_grace=True)] if grace_s(current) != GRACE_S else []
-    earlier += [unnoted] if current.account else []
-    if current.pull_policy != current.spec.image_pull_policy:
-        earlier += [replace(each, keeps_pull_policy=True) for each in (*earlier, current)]
-    revisions = {_annotations(each["spec"]["template"]).get(names.REVISION) for each in in_use}
-    return next((each for each in earlier if revisions == {revision(each)}), current)
-
-
 def _published(snapshot: Snapshot, cluster: str) -> str:
     """Return the published CAs. They stay while the CA's Secret is unreadable, as brokers keep using its certificates."""
     maps = {
         each["metadata"]["name"]: each.get("data") or {} for each in snapshot.objects if each["kind"] == "ConfigMap"
     }
     return str(maps.get(names.authorities(cluster), {}).get(names.CA_KEY, ""))
-
-
-def _annotations(obj: Object) -> Mapping[str, str]:
-    found: Mapping[str, str] = obj["metadata"].get("annotations", {})
-    return found
 
 
 def _configured(cluster: Cluster, snapshot: Snapshot) -> Cluster:
@@ -279,9 +240,8 @@ def _default_version(resource: Object, installation: Installation) -> str:
     A version from the spec never becomes the default, so removing a bad version from the spec reverts it.
     """
     status = resource.get("status") or {}
-    # Older operators did not record the default separately.
-    kept = status.get("defaultVersion", status.get("version"))
-    return kept or installation.version
+    # SAFETY: a status without defaultVersion belongs to brokers that are too old, and must keep naming their version.
+    return status.get("defaultVersion", status.get("version")) or installation.version
 
 
 def _configurations(snapshot: Snapshot) -> Iterator[str]:

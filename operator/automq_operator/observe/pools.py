@@ -7,7 +7,7 @@ keeps running while it is needed. So the second pool's StatefulSets record its s
 from dataclasses import replace
 from typing import Final
 
-from automq_broker.contract import admin, durability
+from automq_broker.contract import durability
 from pydantic import ValidationError
 
 from automq_operator import names
@@ -93,7 +93,7 @@ def is_durability_enabled(metadata: Metadata | None) -> bool:
 
 def features_needed(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> dict[str, int]:
     """Return the feature level that a second pool or a declared durability needs, if it can be raised and is not yet."""
-    can_raise = admin.DURABILITY in snapshot.capabilities and not is_durability_enabled(metadata)
+    can_raise = metadata is not None and not is_durability_enabled(metadata)
     return {durability.FEATURE: 1} if can_raise and _uses_durability(snapshot, cluster) else {}
 
 
@@ -126,11 +126,6 @@ def problem(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> 
     """Return why the second pool or a default durability is not as the resource asks, as "Reason: message", or ""."""
     if metadata is None or not _uses_durability(snapshot, cluster):
         return ""
-    if admin.DURABILITY not in snapshot.capabilities:
-        return (
-            "BrokersTooOld: the brokers' release has no durability per topic, which secondPool and a default "
-            "durability need; set spec.version to a later one"
-        )
     if not is_durability_enabled(metadata):
         return f"FeaturePending: the operator raises {durability.FEATURE} once all brokers serve on the same release"
     given, running = snapshot.resource["spec"].get("secondPool"), cluster.spec.second_pool

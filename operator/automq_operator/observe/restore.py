@@ -22,9 +22,7 @@ def observe(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> 
     status = snapshot.resource.get("status", {})
     if metadata is not None and metadata.cluster.cluster_id not in snapshot.astray.values():
         if (origin := metadata.cluster.restored_from) is None:
-            # SAFETY: release 0.3.0 reports no origin. Without this status, the operator would delete inherited users.
-            is_known = "restore" in status and status.get("clusterId") == metadata.cluster.cluster_id
-            return RestoreStatus.model_validate(status["restore"] | {"holds": []}) if is_known else None
+            return None
         return RestoreStatus(
             phase="Complete",
             message=_what_was_lost(snapshot),

@@ -24,7 +24,7 @@ from automq_operator.world import Proof
 def is_unattended(snapshot: Snapshot, cluster: Cluster) -> bool:
     """Whether the cluster has unattended failover of volumes, and the operator may read the objects that this needs."""
     is_readable = None not in (snapshot.nodes, snapshot.volumes, snapshot.attachments)
-    return cluster.is_unattended and cluster.disk_pool is not None and is_readable
+    return cluster.spec.failover.unattended and cluster.disk_pool is not None and is_readable
 
 
 def hosts_to_check(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> dict[str, bool]:

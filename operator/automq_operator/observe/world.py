@@ -17,12 +17,11 @@ from automq_operator.manifests import zones
 from automq_operator.manifests.cluster import Cluster
 from automq_operator.manifests.config import unknown_addresses
 from automq_operator.manifests.pods import revision
-from automq_operator.observe import deletion_configs, pools, restore, table_worker
+from automq_operator.observe import pools, restore, table_worker
 from automq_operator.observe.api.autoscalers import refusal
 from automq_operator.observe.api.events import missing, refused, unprovided
 from automq_operator.observe.api.snapshot import Snapshot
-from automq_operator.observe.brokers import cluster_id
-from automq_operator.observe.capabilities import unsupported_problem
+from automq_operator.observe.brokers import cluster_id, releases
 from automq_operator.observe.deletion import disks
 from automq_operator.observe.desired_state import is_ending, wanted_count
 from automq_operator.observe.drift import missing_settings
@@ -53,6 +52,8 @@ def held(snapshot: Snapshot) -> str:
     """Return why the operator must change nothing, or "". A deletion always proceeds."""
     if is_ending(snapshot.resource):
         return ""
+    if snapshot.old_broker_pods:
+        return releases.why_waiting(snapshot.old_broker_pods)
     if snapshot.rivals:
         first = min(snapshot.rivals, key=lambda each: str(each["metadata"].get("creationTimestamp", "")))["metadata"]
         is_older = first.get("creationTimestamp", "") <= snapshot.resource["metadata"].get("creationTimestamp", "")
@@ -93,11 +94,6 @@ def world_of(
     managed = metadata.cluster.managed_configs if metadata else None
     configs = zone_map_config(snapshot, metadata, memory.configs + (managed or ()))
     configs |= pools.dynamic_configs(cluster, metadata)
-    unsupported = deletion_configs.unsupported(cluster, metadata)
-    in_force = dict(_in_force(metadata) or ())
-    configs = {name: value for name, value in configs.items() if name not in unsupported}
-    # A controller of an older release must not make the operator remove a value that a newer one has accepted.
-    configs |= {name: in_force[name] for name in unsupported if name in in_force}
     world = World(
         slots=() if ends else tuple(slot for pool in cluster.pools for slot in _slots(pool, memory)),
         existing_slots=tuple(Slot(node_id=each, zone=cluster.zone_of(each)) for each in cluster.node_ids()),
@@ -129,9 +125,7 @@ def world_of(
         configs=_in_force(metadata),
         configs_managed=managed,
         configs_wanted=tuple(configs.items()),
-        config_problem=unsupported_problem(cluster, metadata)
-        or config_problem(snapshot, cluster, metadata)
-        or next(iter(unsupported.values()), ""),
+        config_problem=config_problem(snapshot, cluster, metadata),
         pool_problem=pools.problem(snapshot, cluster, metadata),
         durability=_durability(metadata),
         may_retention_change=may_change_at_start(snapshot, cluster),
@@ -140,6 +134,7 @@ def world_of(
         partitions_moving=metadata.cluster.partitions_moving if metadata else 0,
         stale_objects=stale,
         pause_reason=held(snapshot),
+        has_old_brokers=bool(snapshot.old_broker_pods),
         is_deleting=ends,
         waiting_for="" if ends else _awaited(snapshot, cluster),
         listener_problem="" if ends else listener_problem(snapshot, cluster),
@@ -202,26 +197,30 @@ def _deleted_wals(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | Non
     """
     if metadata is None or snapshot.volumes is None:
         return frozenset()
-    domain = f".{names.headless_service(cluster.name)}.{cluster.namespace}."
-    claims_of_stopped = {
-        f"{names.CLAIM}-{endpoint.host.partition(domain)[0]}": each.node_id
-        for each in metadata.brokers
-        if each.status is admin.BrokerStatus.STOPPED and not each.is_wal_in_bucket
-        for endpoint in each.endpoints
-        if domain in endpoint.host
-    }
-    if not claims_of_stopped:
+    stopped = [
+        each for each in metadata.brokers if each.status is admin.BrokerStatus.STOPPED and not each.is_wal_in_bucket
+    ]
+    if not stopped:
         return frozenset()
+    # A retained PersistentVolume still names its deleted PVC.
     bound = (each["spec"].get("claimRef") or {} for each in snapshot.volumes)
     existing = {each.get("name") for each in bound if each.get("namespace") == cluster.namespace}
     existing |= {each["metadata"]["name"] for each in snapshot.claims}
-    kept = {node_id for claim, node_id in claims_of_stopped.items() if claim in existing}
-    in_bucket = (
-        cluster.bucket_pool.pool if cluster.bucket_pool else None
-    )  # older brokers do not report their WAL's kind
-    return frozenset(
-        each for each in claims_of_stopped.values() if each not in kept and names.pool_of(each) is not in_bucket
-    )
+    claims = {each.node_id: _claim_of(each, cluster) for each in stopped}
+    return frozenset(node_id for node_id, claim in claims.items() if claim is not None and claim not in existing)
+
+
+def _claim_of(broker: admin.Broker, cluster: Cluster) -> str | None:
+    """Return the name of the PVC that a broker last ran with, or None if it did not run in a pod of this cluster.
+
+    Its pod and its zone may be gone, but the metadata keep its address, which begins with the pod's name.
+    """
+    domain = f".{names.headless_service(cluster.name)}.{cluster.namespace}."
+    for endpoint in broker.endpoints:
+        pod, is_ours, _ = endpoint.host.partition(domain)
+        if is_ours:
+            return f"{names.CLAIM}-{pod}"
+    return None
 
 
 def _missed(metadata: Metadata | None) -> frozenset[int]:

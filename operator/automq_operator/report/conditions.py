@@ -48,7 +48,7 @@ def conditions(world: World, planned: Plan, failures: Mapping[Step, StepFailure]
         ConditionValue(
             "ReconciliationPaused",
             bool(world.pause_reason),
-            "Held" if world.pause_reason else "Active",
+            _why_paused(world) if world.pause_reason else "Active",
             world.pause_reason,
         ),
         available,
@@ -103,6 +103,10 @@ def _failover_ready(world: World) -> list[ConditionValue]:
     return [ConditionValue(FAILOVER_READY, False, readiness.gaps[0].reason.value, message)]
 
 
+def _why_paused(world: World) -> str:
+    return names.BROKERS_TOO_OLD if world.has_old_brokers else "Held"
+
+
 def _restoring(world: World) -> ConditionValue | None:
     """Return the Ready condition of a cluster whose brokers wait for a restore."""
     if world.restore is None or world.restore.phase == "Complete" or world.pause_reason:
@@ -117,7 +121,7 @@ def _ready(world: World, planned: Plan, down: list[int], available: ConditionVal
     If it is false, its message gives the offline partitions, the known cause and what to do.
     """
     if world.pause_reason and not world.is_metadata_known:
-        return ConditionValue("Ready", False, "Held", world.pause_reason)
+        return ConditionValue("Ready", False, _why_paused(world), world.pause_reason)
     reason, _, cause = world.cluster_mismatch.partition(": ")
     if reason == names.ANOTHER_CLUSTER or (reason and down):
         return ConditionValue("Ready", False, reason, cause)
@@ -174,7 +178,7 @@ def _why_progressing(world: World, planned: Plan) -> str:
     if planned.memory.rolling is not None:
         return f"broker {planned.memory.rolling} is being restarted"
     memory, paused = planned.memory, planned.paused
-    drained = why_draining(world, memory, paused) or why_paused(world, memory, paused) or why_leaving(world, memory)
+    drained = why_draining(world, memory, paused) or why_paused(world, paused) or why_leaving(world, memory)
     if drained:
         return drained
     if world.stale_objects:

@@ -43,12 +43,10 @@ class FailoverRelease(Part):
 class Failover(Part):
     """How the operator recovers a failed broker."""
 
-    unattended: bool | None = None
+    unattended: bool = True
     """If true, a broker that has been silent for 12 s loses its pod and its WAL volume without proof of death, provided
     that the volume's driver attaches it to only one node at a time (EBS, GCE Persistent Disk, Azure Disk). No record is
     lost if the broker still runs. If false, the failover of a volume waits for proof.
-
-    If unset, it is on for clusters that release 0.3.0 or later created, and off for older ones.
     """
     restart_grace_seconds: Annotated[int, Field(ge=0, le=3600)] = 60
     """Seconds to wait for an exited broker container to restart before the operator recovers its WAL elsewhere.

@@ -58,8 +58,6 @@ class FakeCluster:
     places: set[int] = field(default_factory=set)
     """StatefulSet ordinals: taken when a broker starts, and given back when an unwanted broker is stopped."""
     is_metadata_known: bool = True
-    tells_cordons: bool = True
-    """Whether cordons record their owner. Those of old-release brokers do not."""
     fails_adopters: int = 0
     """The number of upcoming adopters that exit without uploading the WAL."""
     truly_alive: set[int] = field(default_factory=set)
@@ -100,7 +98,6 @@ class FakeCluster:
             broker_epoch=0,
             volume=f"v{node_id}",
             zone=zone,
-            is_cordon_ours=False if self.tells_cordons else None,
         )
         self.brokers[node_id] = replace(fresh, status=Status.RECOVERING, broker_epoch=self.epoch, takeover=None)
 
@@ -128,14 +125,12 @@ class FakeCluster:
 
     def cordon(self, node_id: int) -> None:
         """Drain the broker as an administrator, replacing any earlier cordon."""
-        is_ours = False if self.tells_cordons else None
         broker = self.brokers[node_id]
-        self.brokers[node_id] = replace(broker, is_cordoned=True, is_cordon_ours=is_ours, partitions_assigned=0)
+        self.brokers[node_id] = replace(broker, is_cordoned=True, is_cordon_ours=False, partitions_assigned=0)
 
     def uncordon(self, node_id: int) -> None:
         """Lift the broker's cordon."""
-        is_ours = False if self.tells_cordons else None
-        self.brokers[node_id] = replace(self.brokers[node_id], is_cordoned=False, is_cordon_ours=is_ours)
+        self.brokers[node_id] = replace(self.brokers[node_id], is_cordoned=False, is_cordon_ours=False)
 
     def world(self) -> World:
         """Return the snapshot that an operator would see now."""
@@ -219,7 +214,7 @@ class FakeCluster:
                     self.boot(step.node_id)
             case DrainBroker():
                 broker = self.brokers[step.node_id]
-                is_ours = (broker.is_cordon_ours or not broker.is_cordoned) if self.tells_cordons else None
+                is_ours = broker.is_cordon_ours or not broker.is_cordoned
                 self.brokers[step.node_id] = replace(
                     broker, is_cordoned=True, is_cordon_ours=is_ours, partitions_assigned=0
                 )

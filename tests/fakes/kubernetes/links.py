@@ -7,7 +7,6 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 from automq_broker.contract import admin
-from automq_broker.kernel.errors import Refused
 from automq_broker.link.control.context import Context
 from automq_broker.link.control.service import LinkControl
 from automq_broker.link.control.topic_sync import TopicSync
@@ -16,7 +15,7 @@ from automq_broker.link.source import LoginFilesMissing
 from automq_broker.metadata import features, json_rows, links
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import LINK_CONFIG, ResourceType
-from automq_operator.broker_api import NoAnswerError, NotServedError
+from automq_operator.broker_api import NoAnswerError
 from automq_operator.entities.links.reconciler import LinkReconciler
 from fakes.kubernetes.entities import EntityFixture
 from fakes.metadata.link_control import NoGroups
@@ -38,7 +37,6 @@ class Links(EntityFixture):
         self.lag = 0
         self.report = {}
         """Further fields of the leaders' progress."""
-        self.old_brokers = set()
         self.silent_brokers = set()
         self.changes = []
         """The names of the admin API's POST calls."""
@@ -135,8 +133,6 @@ class Links(EntityFixture):
     def _check(self, node_id):
         if node_id in self.silent_brokers:
             raise NoAnswerError("it does not answer")
-        if node_id in self.old_brokers:
-            raise NotServedError("there is no such page; GET / lists all")
 
     def _open(self, bootstrap, login=""):
         source = self.source
@@ -154,8 +150,6 @@ class Links(EntityFixture):
         ]
 
     async def _raise_feature(self, name, level):
-        if self.old_brokers:
-            raise Refused(f"Broker {min(self.old_brokers)} does not support this feature.")
         self._set(ResourceType.BROKER, "features", name, str(level))
 
     def _set(self, kind, name, key, value):

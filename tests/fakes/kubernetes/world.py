@@ -32,8 +32,6 @@ from automq_operator.broker_api import (
     BrokerMetrics,
     Metadata,
     NoAnswerError,
-    NotServedError,
-    NotUnderstoodError,
     RefusedError,
     encoded,
     parse_answer,
@@ -116,11 +114,11 @@ class KubeWorld:
     has_regional_topics: bool = False
     """Whether some topic sets automq.durability=regional."""
     scalings: list[tuple[int, int, str]] | None = field(default_factory=list)
-    """The scaling reports that brokers received, or None for brokers too old to accept them."""
+    """The scaling reports that brokers received, or None for brokers that refuse them."""
     readiness_reports: list[Object] = field(default_factory=list)
     """The reports of failover readiness that brokers received."""
-    tells_cordons: bool = True
-    """Whether cordons record their owner. Those of old-release brokers do not."""
+    misses_cluster_id: bool = False
+    """Whether starting brokers read their file as it was before the operator added the cluster id."""
     lost_uncordons: int = 0
     """The number of upcoming uncordon requests that reach no controller."""
     refuses: str = ""
@@ -236,7 +234,7 @@ class KubeWorld:
     @property
     def may_take_volumes(self) -> bool:
         """Whether the operator may take over a fenced broker's volume without proof of death."""
-        given = self.resource["spec"].get("failover", {}).get("unattended", self.status.get("defaultUnattended"))
+        given = self.resource["spec"].get("failover", {}).get("unattended", True)
         return bool(given) and self.controllers.driver == "ebs.csi.aws.com"
 
     def _is_heard(self, pod: Object) -> bool:
@@ -365,7 +363,7 @@ class KubeWorld:
         return "".join(each.get("data", {}).get(key, "") for each in maps)
 
     def is_old(self, pod: Object) -> bool:
-        """Whether the pod runs release 0.1.0."""
+        """Whether the pod runs a release that is too old for the operator."""
         return pod["spec"]["containers"][0]["image"] in self.old_images
 
     def is_elsewhere(self, pod: Object | None) -> bool:
@@ -379,13 +377,11 @@ class KubeWorld:
         if pods.node_id_of(pod) is None:
             return ""
         text = self.file_of(pod)
-        reported = text.partition("\nautomq.cluster.id=")[2].partition("\n")[0]
+        reported = "" if self.misses_cluster_id else text.partition("\nautomq.cluster.id=")[2].partition("\n")[0]
         is_empty = self.is_bucket_empty or self.is_elsewhere(pod)
         if self.is_elsewhere(pod) and reported in ("", "stray"):
             return ""
-        if reported and self.is_old(pod):
-            refusal = f"automq.cluster.id={reported} is not a setting; `automq config` lists all"
-        elif reported and is_empty:
+        if reported and is_empty:
             refusal = f"automq.cluster.id is {reported}, but the bucket prefix holds no cluster: wrong bucket or prefix"
         elif reported and reported != self.clusters[-1]:
             refusal = f"the bucket prefix belongs to cluster {self.clusters[-1]}, this broker to cluster {reported}"
@@ -551,14 +547,13 @@ class Brokers:
             recoveries=0,
             service_account_login=self.world.logins.get(node_id),
             configs=self.world.configs,
-            managed_configs=None if self.world.is_old(self.world.pod(node_id)) else self.world.managed_configs,
+            managed_configs=self.world.managed_configs,
             features_available=self.world.features_available,
             restored_from=None if is_elsewhere else self.world.restored_from,
             capabilities=() if self.world.is_old(self.world.pod(node_id)) else _CAPABILITIES,
-            durability=None if self.world.is_old(self.world.pod(node_id)) else self._durability(),
+            durability=self._durability(),
         )
-        tells = self.world.tells_cordons and not self.world.is_old(self.world.pod(node_id))
-        return Metadata(cluster, tuple(_as_answer(each, broker, tells) for each, broker in sorted(brokers.items())))
+        return Metadata(cluster, tuple(_as_answer(each, broker) for each, broker in sorted(brokers.items())))
 
     def _durability(self) -> admin.ClusterDurability:
         world = self.world
@@ -591,16 +586,12 @@ class Brokers:
         return model.model_validate(finish(topics(self.world.meta.state, **query)).model_dump())
 
     async def _by_real_route(self, node_id: int, call: admin.Call, model: type[A], body: bytes, **query: Any) -> A:
-        if self.world.is_old(self.world.pod(node_id)):
-            raise NotServedError("there is no such page; GET / lists all")
         response = await respond(self.world.meta, call, int(self.world.api.now * 1000), body, **query)
         return parse_answer(node_id, response.status, response.body, model)
 
     def _tables(self, node_id: int, after: Any, limit: Any) -> admin.Tables:
         world = self.world
         assert world.meta is not None
-        if world.is_old(world.pod(node_id)):
-            raise NotServedError("there is no such page; GET / lists all")
         if node_id != world.table_coordinator:
             return admin.Tables(tables=(), ask=world.table_coordinator)
         offsets = {name: {0: CommittedOffset(0, -1, each.to_metadata())} for name, each in world.table_reports.items()}
@@ -681,8 +672,6 @@ class Brokers:
                 if question.is_cancelled and self.world.lost_uncordons:
                     self.world.lost_uncordons -= 1
                     raise NoAnswerError("no controller has answered")
-                if question.by and not self.world.tells_cordons:
-                    raise NotUnderstoodError("by: Extra inputs are not permitted")
                 if not question.is_cancelled and self.world.is_last_regional(broker):
                     self.world.harmed.append(f"drain of broker {question.node_id}, the last regional one")
                     raise RefusedError("no other regional broker serves")
@@ -721,7 +710,7 @@ class Brokers:
         return admin.RescueGranted(node_id=question.node_id, broker_epoch=broker.epoch)
 
 
-def _as_answer(node_id: int, broker: Node, tells_cordons: bool) -> admin.Broker:
+def _as_answer(node_id: int, broker: Node) -> admin.Broker:
     return admin.Broker(
         node_id=node_id,
         status=broker.status,
@@ -732,7 +721,7 @@ def _as_answer(node_id: int, broker: Node, tells_cordons: bool) -> admin.Broker:
         volume_handle="",
         is_clean=broker.clean,
         is_cordoned=broker.cordoned,
-        cordoned_by=broker.cordoned_by if tells_cordons else None,
+        cordoned_by=broker.cordoned_by,
         partitions_assigned=broker.assigned,
         partitions_open=broker.open,
         internal_partitions={"__consumer_offsets": 1} if broker.open else {},

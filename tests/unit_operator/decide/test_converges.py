@@ -1,12 +1,10 @@
 """Convergence under spec changes and failures: once they end, every desired broker is up to date and has partitions."""
 
 import random
-from dataclasses import replace
 
 import pytest
 from automq_operator.decide.model import FailoverPolicy, Policy
 from automq_operator.decide.plan import plan
-from automq_operator.decide.scaling.cordons import without_lifted
 from automq_operator.persisted_state import Memory
 from automq_operator.world import InstanceState, Status
 from fakes.kubernetes.fake_cluster import FakeCluster
@@ -34,9 +32,6 @@ class Scenario:
         self.chance = random.Random(seed)
         self.fake = FakeCluster.of(6, self.chance.choice((("",), ("a", "b"))))
         self.fake.is_releasing_needed = self.chance.random() < 0.5
-        if self.chance.random() < 0.3:
-            self.fake.tells_cordons = False
-            self.fake.brokers = {key: replace(each, is_cordon_ours=None) for key, each in self.fake.brokers.items()}
         self.all = list(self.fake.slots)
         self.policy = Policy(failover=FailoverPolicy(restart_grace_s=self.chance.choice((0, 30))))
         self.history: list[str] = []
@@ -53,8 +48,6 @@ class Scenario:
                 self.fake.revision = f"r{node}"
             case "clock":
                 self.fake.now += self.chance.choice((-3600, 3600))
-            case "drain" | "cancel" if not self.fake.tells_cordons and self.fake.brokers[node].is_cordoned:
-                return  # the cordon's owner would be unknown from here on
             case "drain":
                 self.fake.cordon(node)
                 self.drained.add(node)
@@ -63,8 +56,7 @@ class Scenario:
                 self.drained.discard(node)
             case "forget":
                 # The resource is deleted and applied again.
-                if self.fake.tells_cordons:
-                    self.fake.memory = Memory()
+                self.fake.memory = Memory()
             case _:
                 happen(self.fake, what, node)
         self.history.append(f"{what} {node}")
@@ -72,7 +64,7 @@ class Scenario:
     def turn(self) -> bool:
         """Reconcile once, and return whether nothing was left to do."""
         planned = plan(self.fake.world(), self.fake.now, self.policy)
-        self.fake.memory = without_lifted(planned.memory, planned.steps)
+        self.fake.memory = planned.memory
         for step in planned.steps:
             self.fake.carry_out(step)
         self.fake.pass_time()

@@ -413,8 +413,6 @@ metadata:
     uid: 0c8f6f0e-0000-4000-8000-000000000000
     controller: true
     blockOwnerDeletion: true
-  annotations:
-    automq.io/account: ''
 spec:
   serviceName: orders-brokers
   replicas: 3

@@ -763,8 +763,6 @@ metadata:
     uid: 0c8f6f0e-0000-4000-8000-000000000000
     controller: true
     blockOwnerDeletion: true
-  annotations:
-    automq.io/account: 8cd7c334
 spec:
   serviceName: orders-brokers
   replicas: 3
@@ -795,8 +793,9 @@ spec:
         automq.io/zone: eu-central-1a
       annotations:
         example.com/note: x
+        automq.io/account: 8cd7c334
         automq.io/wal-size: 20Gi
-        automq.io/revision: 6e27a9c2ec
+        automq.io/revision: 781b3eded0
     spec:
       serviceAccountName: orders-broker
       automountServiceAccountToken: false
@@ -976,8 +975,6 @@ metadata:
     uid: 0c8f6f0e-0000-4000-8000-000000000000
     controller: true
     blockOwnerDeletion: true
-  annotations:
-    automq.io/account: 8cd7c334
 spec:
   serviceName: orders-brokers
   replicas: 2
@@ -1008,8 +1005,9 @@ spec:
         automq.io/zone: eu-central-1b
       annotations:
         example.com/note: x
+        automq.io/account: 8cd7c334
         automq.io/wal-size: 20Gi
-        automq.io/revision: 6e27a9c2ec
+        automq.io/revision: 781b3eded0
     spec:
       serviceAccountName: orders-broker
       automountServiceAccountToken: false
@@ -1193,7 +1191,7 @@ metadata:
   annotations:
     example.com/note: x
     automq.io/recovery: '{"attempt": 1, "beside": 1000, "brokerEpoch": 7, "grantedEpoch": 9, "nodeId": 1001, "volume": "5d0b3f5e-0000-4000-8000-000000000001"}'
-    automq.io/revision: 6e27a9c2ec
+    automq.io/revision: 781b3eded0
     karpenter.sh/do-not-disrupt: 'true'
     cluster-autoscaler.kubernetes.io/safe-to-evict: 'false'
 spec:

@@ -12,10 +12,7 @@ from automq_operator.decide.failover.pass_state import FailoverPass, Outcome
 from automq_operator.world import Status, World
 
 _SURVIVORS_S: Final = 90.0
-"""Seconds from the failure in which the operator waits also without progress, so that the controller can try others.
-
-This is all the time that a survivor of release 0.3.0 has.
-"""
+"""Seconds from the failure in which the operator waits also without progress, so that the controller can try others."""
 
 
 def leave_to_survivor(case: BrokerState, this_pass: FailoverPass) -> Outcome | None:

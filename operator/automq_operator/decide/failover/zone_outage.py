@@ -153,7 +153,7 @@ def _advice(by_outlook: Mapping[_Outlook, Sequence[Broker]]) -> str:
 
 
 def _coordinators(world: World, brokers: Sequence[Broker]) -> str:
-    """Return the clause about the coordinators on these brokers. Brokers of older releases do not report them."""
+    """Return the clause about the coordinators on these brokers."""
     parts = []
     for topic, kind in _COORDINATORS.items():
         lost, total = (

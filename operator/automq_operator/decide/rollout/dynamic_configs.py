@@ -19,8 +19,7 @@ def plan_configs(world: World, memory: Memory) -> Plan:
     """Plan one step for all differences, if there are any. No broker restarts for it."""
     wanted = dict(world.configs_wanted)
     if world.configs is None:
-        old = Deferral(subject=_SUBJECT, gate=Gate.OLD_BROKERS, reason=f"brokers are too old to take {_listed(wanted)}")
-        return Plan(deferrals=(old,) if wanted else (), memory=memory)
+        return Plan(memory=memory)
     present = dict(world.configs)
     upserts = {name: value for name, value in wanted.items() if present.get(name) != value}
     deletes = sorted({*memory.configs, *(world.configs_managed or ())} & (present.keys() - wanted.keys()))
@@ -96,7 +95,3 @@ def _shortened(value: str) -> str:
 
 def _with_values(kept: dict[str, str]) -> str:
     return ", ".join(f"{name} stays {value}" for name, value in kept.items())
-
-
-def _listed(wanted: dict[str, str]) -> str:
-    return f"{', '.join(wanted)} without a restart"

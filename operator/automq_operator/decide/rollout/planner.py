@@ -8,11 +8,10 @@ from automq_operator.decide.model import Deferral, Plan, Policy
 from automq_operator.decide.rollout.gates import GATES, OnHalt, Restart, closed_gate, growing_volumes
 from automq_operator.decide.rollout.reasons import ROLLING, RestartReason, restart_reasons
 from automq_operator.decide.rollout.revision_health import with_failed_revision
-from automq_operator.decide.scaling.cordons import is_ours, uncordon
 from automq_operator.decide.scaling.drain import can_move_partitions
 from automq_operator.gates import ROLLOUT, Gate
 from automq_operator.persisted_state import Memory
-from automq_operator.steps import DeleteObject, DrainBroker, Step, StopBroker
+from automq_operator.steps import DeleteObject, DrainBroker, Step, StopBroker, UncordonBroker
 from automq_operator.world import Instance, World
 
 
@@ -30,7 +29,7 @@ def plan_rollout(world: World, memory: Memory, now: float, policy: Policy, busy:
         # The last broker may be between its old pod and its new one, and must still be uncordoned.
         is_returning = memory.rolling is not None and world.is_wanted(memory.rolling)
         return Plan(memory=replace(memory, moving_since=None, rolling=memory.rolling if is_returning else None))
-    free = [each for each in due if not _is_blocked_by_pause(world, memory, each, policy.paused)]
+    free = [each for each in due if not _is_blocked_by_pause(world, each, policy.paused)]
     target = min(free, key=lambda each: _restart_order(world, memory, each), default=None)
     restart = Restart(
         world=world,
@@ -86,7 +85,7 @@ def _is_leftover(instance: Instance, memory: Memory) -> bool:
     return not instance.revision and instance.proof is not None and instance.node_id != memory.rolling
 
 
-def _is_blocked_by_pause(world: World, memory: Memory, instance: Instance, paused: frozenset[int]) -> bool:
+def _is_blocked_by_pause(world: World, instance: Instance, paused: frozenset[int]) -> bool:
     """Whether a pause prevents this broker's restart.
 
     That is so if the broker is paused; if the platform would restart a paused broker with it, desired or not; or if its
@@ -94,7 +93,7 @@ def _is_blocked_by_pause(world: World, memory: Memory, instance: Instance, pause
     """
     if instance.node_id in paused or not paused.isdisjoint(_outdated_above(world, instance)):
         return True
-    cordoned = {each.node_id for each in world.brokers if is_ours(each, memory) and world.is_wanted(each.node_id)}
+    cordoned = {each.node_id for each in world.brokers if each.is_cordon_ours and world.is_wanted(each.node_id)}
     return not paused.isdisjoint(cordoned) and not can_move_partitions(world, instance.node_id)
 
 
@@ -160,13 +159,18 @@ def _may_postpone(world: World, node_id: int) -> bool:
 def _end_turn(world: World, memory: Memory, node_id: int) -> Plan:
     """Uncordon a restarted or postponed broker before the next one begins. Cordons for other purposes stay."""
     broker = world.broker(node_id)
-    if broker is not None and is_ours(broker, memory) and node_id not in memory.drains:
+    if broker is not None and broker.is_cordon_ours and node_id not in memory.drains:
         instance = world.instance(node_id)
         if instance is not None and _is_due(world, instance):
             # Forget the broker now: once it serves, nothing shows that it was postponed. If this step fails, the drain
             # planner lifts the cordon.
-            return Plan(steps=(uncordon(broker, "its restart has to wait"),), memory=replace(memory, rolling=None))
-        return Plan(steps=(uncordon(broker, "it has restarted and is healthy"),), memory=memory)
+            return Plan(
+                steps=(UncordonBroker(node_id=broker.node_id, reason="its restart has to wait"),),
+                memory=replace(memory, rolling=None),
+            )
+        return Plan(
+            steps=(UncordonBroker(node_id=broker.node_id, reason="it has restarted and is healthy"),), memory=memory
+        )
     return Plan(memory=replace(memory, rolling=None))
 
 

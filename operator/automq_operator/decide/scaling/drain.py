@@ -11,10 +11,9 @@ from dataclasses import replace
 from automq_operator import names
 from automq_operator.decide.death_proof import is_alive, is_usable
 from automq_operator.decide.model import Deferral, Plan
-from automq_operator.decide.scaling.cordons import is_ours, uncordon
 from automq_operator.gates import Gate
 from automq_operator.persisted_state import Memory
-from automq_operator.steps import DrainBroker, Step, StopBroker
+from automq_operator.steps import DrainBroker, Step, StopBroker, UncordonBroker
 from automq_operator.world import Broker, InstanceState, Status, World
 
 
@@ -28,10 +27,10 @@ def plan_drain(world: World, memory: Memory, busy: str | None, paused: frozenset
     drains = set(memory.drains)
     is_rolling = memory.rolling is not None and world.is_wanted(memory.rolling) and not _lacks_target(world, paused)
     # Include brokers that the operator cordoned for a rollout or drain that was since forgotten or abandoned.
-    drains |= {each.node_id for each in world.brokers if is_ours(each, memory)} - (
+    drains |= {each.node_id for each in world.brokers if each.is_cordon_ours} - (
         {memory.rolling} if is_rolling else set()
     )
-    spare = _spare(world, memory) - paused
+    spare = _spare(world) - paused
     pools = [each for each in map(world.of_pool, world.pools) if each.slots]
     stand_ins = {node_id for each in pools or [world] for node_id in _stand_ins(each, spare)}
     needed: set[int] = set()
@@ -60,15 +59,20 @@ def plan_drain(world: World, memory: Memory, busy: str | None, paused: frozenset
     stays = {broker.node_id for broker in world.brokers if not _why_it_leaves(world, broker)[0]}
     for node_id in sorted((drains & (stays | needed)) - paused):
         broker = next(each for each in world.brokers if each.node_id == node_id)
-        if not is_ours(broker, memory):
+        if not broker.is_cordon_ours:
             drains.discard(node_id)
         elif node_id in needed:
-            steps.append(uncordon(broker, "it was drained by the operator and is needed until its successors serve"))
+            steps.append(
+                UncordonBroker(
+                    node_id=broker.node_id,
+                    reason="it was drained by the operator and is needed until its successors serve",
+                )
+            )
         elif broker.status is Status.ACTIVE:
-            steps.append(uncordon(broker, "it was drained by the operator and is wanted"))
+            steps.append(UncordonBroker(node_id=broker.node_id, reason="it was drained by the operator and is wanted"))
         elif broker.status is Status.STOPPED:
             # Uncordon now, while it is known who drained the broker: if it ever returns, it should get partitions.
-            steps.append(uncordon(broker, "it was drained by the operator and has ended"))
+            steps.append(UncordonBroker(node_id=broker.node_id, reason="it was drained by the operator and has ended"))
     drains &= {broker.node_id for broker in world.brokers}
     return Plan(steps=tuple(steps), deferrals=tuple(deferrals), memory=replace(memory, drains=tuple(sorted(drains))))
 
@@ -93,12 +97,12 @@ def _stateful_sets(world: World) -> dict[int, tuple[str, names.Pool]]:
     return {place.node_id: (place.zone, names.pool_of(place.node_id)) for place in world.existing_slots}
 
 
-def _spare(world: World, memory: Memory) -> set[int]:
+def _spare(world: World) -> set[int]:
     """Return the drained brokers that could serve again, because a shutdown notice was withdrawn or they have a new host.
 
     SAFETY: a broker stays empty if its stop was requested, or if its volume was deleted.
     """
-    emptied = {each.node_id for each in world.brokers if is_ours(each, memory)}
+    emptied = {each.node_id for each in world.brokers if each.is_cordon_ours}
     emptied &= {place.node_id for place in world.existing_slots}  # replicas is lowered before the pod is told to stop
     emptied -= {each.node_id for each in world.volumes if each.is_going}
     well = {each.node_id for each in world.instances if is_alive(world, each) and not each.is_stopping}
@@ -176,7 +180,7 @@ def _does_any_stay(world: World, drained: Broker) -> bool:
         each.node_id for each in world.brokers if each.status is Status.ACTIVE and _can_take(world, each, drained)
     }
     active &= {slot.node_id for slot in world.slots}
-    active -= {each.node_id for each in world.brokers if each.is_cordoned and not is_ours(each, world.memory)}
+    active -= {each.node_id for each in world.brokers if each.is_cordoned and not each.is_cordon_ours}
     return any(each.node_id in active and each.host in staying for each in world.instances)
 
 
@@ -275,14 +279,14 @@ def why_leaving(world: World, memory: Memory) -> str:
     return f"broker {found.node_id} is empty, since its machine or pod is about to end"
 
 
-def why_paused(world: World, memory: Memory, paused: frozenset[int]) -> str:
+def why_paused(world: World, paused: frozenset[int]) -> str:
     """Return which broker would be stopped or uncordoned if it were not paused, or ""."""
     for broker in world.brokers:
         if broker.node_id not in paused or broker.status is not Status.ACTIVE:
             continue
         if not world.is_wanted(broker.node_id):
             return f"broker {broker.node_id} is paused, so the scale-in does not remove it"
-        if is_ours(broker, memory):
+        if broker.is_cordon_ours:
             return f"broker {broker.node_id} is paused, and so stays cordoned"
     return ""
 

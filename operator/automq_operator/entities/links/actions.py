@@ -7,7 +7,7 @@ from automq_broker.contract import admin
 from automq_broker.contract.admin import links
 
 from automq_operator.act.context import Brokers
-from automq_operator.broker_api import NoAnswerError, NotServedError
+from automq_operator.broker_api import NoAnswerError
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,15 +56,12 @@ class LinkApi:
 async def first_answer(brokers: Brokers, answering: Sequence[int]) -> tuple[LinkApi, links.Links]:
     """Return the first of these brokers that lists the links, and its list.
 
-    Raises NotServedError if all that respond are older than links, and otherwise NoAnswerError or RefusedError.
+    Raises NoAnswerError or RefusedError.
     """
-    too_old: NotServedError | None = None
     for node_id in answering:
         api = LinkApi(brokers, node_id)
         try:
             return api, await api.all_links()
-        except NotServedError as error:
-            too_old = error
         except NoAnswerError:
             continue
-    raise too_old or NoAnswerError("no broker answers")
+    raise NoAnswerError("no broker answers")

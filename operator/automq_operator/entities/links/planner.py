@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from automq_broker.contract.admin import links, older_brokers
+from automq_broker.contract.admin import links
 
 from automq_operator import names
 from automq_operator.entities.conditions import ReadyCondition
@@ -47,7 +47,7 @@ def failures(link: links.Link) -> list[links.LinkProblem]:
 
 def condition_of(problem: links.LinkProblem) -> ReadyCondition:
     """Return the false condition for a problem that the brokers report."""
-    if older_brokers.code_of_link_problem(problem) == links.LOGIN_FILES_MISSING:
+    if problem.code == links.LOGIN_FILES_MISSING:
         message = "the kubelet has not delivered the login to the brokers yet, which takes up to two minutes"
         return ReadyCondition(False, LOGIN_PENDING, message)
     return ReadyCondition(False, problem.reason, _described(problem))

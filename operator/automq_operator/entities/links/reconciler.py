@@ -11,7 +11,7 @@ from pydantic import ValidationError
 
 from automq_operator import kube
 from automq_operator.act.context import Brokers
-from automq_operator.broker_api import NoAnswerError, NotServedError, RefusedError, check_size
+from automq_operator.broker_api import NoAnswerError, RefusedError, check_size
 from automq_operator.decide.elapsed import elapsed
 from automq_operator.entities.conditions import ReadyCondition
 from automq_operator.entities.links import planner
@@ -30,7 +30,6 @@ _BUSY_S: Final = 2.0
 _BUSY_REASONS: Final = frozenset({planner.LOGIN_PENDING, "Draining", "NotMeasured", "Pending"})
 _RETRY_S: Final = 300.0
 """Seconds between the timeout of a cut-over and its next attempt. Each attempt stalls the topics' producers."""
-_TOO_OLD: Final = ReadyCondition(False, "BrokersTooOld", "the brokers' release has no links; upgrade the cluster")
 _HELD: Final = ReadyCondition(False, "Held", "the cluster is restored: add links to its spec.restore.release")
 _DELETED: Final = ReadyCondition(
     False,
@@ -91,11 +90,7 @@ class LinkReconciler(EntityReconciler):
         if Hold.LINKS in owner["status"].get("restore", {}).get("holds", ()):
             await self.set_status_if_outdated(list(live.values()), _HELD)
             return IDLE_S
-        try:
-            api, found = await first_answer(brokers, answering)
-        except NotServedError:
-            await self.set_status_if_outdated(list(live.values()), _TOO_OLD)
-            return IDLE_S
+        api, found = await first_answer(brokers, answering)
         present = {each.name: each for each in found.links}
         await self._retire(api, orphans, present)
         entries, cluster_id = await self._read(live), str(owner["status"]["clusterId"])

@@ -6,7 +6,6 @@ from typing import Final, NamedTuple, assert_never
 from uuid import UUID
 
 from automq_broker.contract import admin
-from automq_broker.contract.admin import older_brokers
 from automq_broker.contract.admin.refusals import Refusal
 from automq_broker.contract.admin.trash import (
     ReleaseHoldRequest,
@@ -18,7 +17,7 @@ from automq_broker.contract.admin.trash import (
 )
 
 from automq_operator.act.context import Brokers
-from automq_operator.broker_api import REQUEST_BYTES_MAX, NoAnswerError, NotServedError, RefusedError, encoded
+from automq_operator.broker_api import REQUEST_BYTES_MAX, NoAnswerError, RefusedError, encoded
 from automq_operator.entities.topics.planner import ChangeTopic, CreateTopic, DeleteTopic, Topic, TopicStep
 
 _BATCH_TOPICS: Final = 200
@@ -80,11 +79,10 @@ async def _topics_of(brokers: Brokers, node_id: int) -> tuple[dict[str, Topic], 
 async def _trash_of(brokers: Brokers, node_id: int) -> dict[UUID, TrashedTopic]:
     found: dict[UUID, TrashedTopic] = {}
     after: str | None = ""
-    with suppress(NotServedError):  # brokers of earlier releases have no trash
-        while after is not None:
-            page = await brokers.read(node_id, admin.TRASH, Trash, after=after, limit=admin.PAGE_ROWS_MAX)
-            found |= {each.topic_id: each for each in page.topics}
-            after = page.next
+    while after is not None:
+        page = await brokers.read(node_id, admin.TRASH, Trash, after=after, limit=admin.PAGE_ROWS_MAX)
+        found |= {each.topic_id: each for each in page.topics}
+        after = page.next
     return found
 
 
@@ -99,12 +97,10 @@ async def release_hold(brokers: Brokers, answering: Sequence[int], topic_id: UUI
 
 
 async def all_tables(brokers: Brokers, answering: Sequence[int]) -> dict[str, admin.Table] | None:
-    """Return the Iceberg tables by topic, or None if they are unknown now. Brokers of earlier releases report none."""
+    """Return the Iceberg tables by topic, or None if they are unknown now."""
     for node_id in answering:
         try:
             return await _tables_of(brokers, node_id, answering)
-        except NotServedError:
-            return {}
         except (NoAnswerError, RefusedError):  # the topics' conditions do not depend on their tables
             continue
     return None
@@ -130,7 +126,7 @@ async def apply(brokers: Brokers, answering: Sequence[int], steps: Iterable[Topi
     refused: dict[UUID, Refusal] = {}
     for batch in _batches(steps):
         response = await brokers.change(answering, admin.APPLY_TOPICS, admin.TopicsChanged, batch)
-        refused |= older_brokers.topic_refusals(response)
+        refused |= response.refusals or {}
     return refused
 
 

@@ -37,7 +37,6 @@ class Topic:
     link: str = ""
     """The link that copies the topic; empty once it is promoted."""
     durability: TopicDurability | None = None
-    """None from older brokers."""
     held_since_ms: int | None = None
     """When the topic was restored, while its retention is paused."""
 

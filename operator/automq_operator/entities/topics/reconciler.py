@@ -1,9 +1,9 @@
 """Reconciles one cluster's AutoMQTopics: compares them with one list of its topics and applies the differences in batches."""
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final, NamedTuple
 from uuid import UUID
@@ -81,6 +81,15 @@ The limit exists because restoring a backup rolls the metadata back permanently.
 """
 
 
+@dataclass(slots=True)
+class _Requests:
+    """The restores and releases of holds in one reconcile, by the uid of the resource that requested them."""
+
+    sent: set[str] = field(default_factory=set)
+    """These may have taken effect, even without a response."""
+    refusals: dict[str, str] = field(default_factory=dict)
+
+
 class _Round(NamedTuple):
     """What one reconcile has read and tried. The keys are resource uids, unless a field says otherwise."""
 
@@ -95,8 +104,7 @@ class _Round(NamedTuple):
     steps: Mapping[str, TopicStep]
     refused: Mapping[UUID, refusals.Refusal]
     """By topic id: why a step was refused."""
-    outcomes: Mapping[str, str]
-    """Why a restore or a release was refused, or ""."""
+    requests: _Requests
     left: Mapping[str, TopicStep]
     """The steps that are still needed."""
     listing: actions.Listing
@@ -141,8 +149,9 @@ class TopicReconciler(EntityReconciler):
         await each_of((each for each in entities if not each.is_going), partial(self._hold, by_uid, first))
         list_topics = partial(self._all_topics, brokers, answering, cluster_id, entities)
         listing = await list_topics()
-        outcomes = await self._restore_and_release(entities, first, by_uid, listing, brokers, answering)
-        if outcomes:
+        owners = (each for each in entities if first.get(each.topic) is each)
+        requests = await self._restore_and_release(owners, by_uid, listing, brokers, answering)
+        if requests.sent:
             entities = [_with_recorded_restore(each, by_uid[each.uid]) for each in entities]
             first, listing = first_of([*entities, *unread]), await list_topics()
         topics = listing.topics
@@ -161,12 +170,12 @@ class TopicReconciler(EntityReconciler):
             refused = await actions.apply(brokers, answering, steps.values())
             listing = await list_topics()
         left = plan_topics(entities, listing.topics, b"", unread)
-        result = _Round(cluster_id, entities, by_uid, first, wrong, retained, steps, refused, outcomes, left, listing)
+        result = _Round(cluster_id, entities, by_uid, first, wrong, retained, steps, refused, requests, left, listing)
         return await self._report(result, brokers, answering)
 
     async def _report(self, result: _Round, brokers: Brokers, answering: Sequence[int]) -> float:
         """Write the statuses and post the Events. Return the seconds until the next reconcile."""
-        cluster_id, entities, by_uid, first, wrong, retained, steps, refused, outcomes, left, listing = result
+        cluster_id, entities, by_uid, first, wrong, retained, steps, refused, requests, left, listing = result
         topics = listing.topics
         with_table = {e.uid for e in entities if e.topic in topics and tables.ENABLE in topics[e.topic].configs}
         reported = await actions.all_tables(brokers, answering) if with_table else {}
@@ -183,7 +192,7 @@ class TopicReconciler(EntityReconciler):
             verdict = judge(entity, first, topic, refusal)
             if verdict.is_ready and entity.uid in retained:
                 verdict = ReadyCondition(False, NOT_ALLOWED, _RETAINED)
-            verdict = verdicts[entity.uid] = trash[entity.uid].condition(verdict, outcomes.get(entity.uid, ""))
+            verdict = verdicts[entity.uid] = trash[entity.uid].condition(verdict, requests.refusals.get(entity.uid, ""))
             if verdict.reason == RESTORE_REFUSED and not _is_reported(resource, verdict.reason, verdict.message):
                 news.append((dict(resource), verdict.reason, verdict.message, True))
             own = topic if first.get(entity.topic, entity) is entity else None
@@ -220,39 +229,42 @@ class TopicReconciler(EntityReconciler):
 
     async def _restore_and_release(
         self,
-        entities: Sequence[TopicResource],
-        first: Mapping[str, TopicResource],
+        owners: Iterable[TopicResource],
         by_uid: Mapping[str, Object],
         listing: actions.Listing,
         brokers: Brokers,
         answering: Sequence[int],
-    ) -> dict[str, str]:
-        """Send the requested restores and releases. Return, by uid, the brokers' refusal of each request, or ""."""
-        outcomes: dict[str, str] = {}
+    ) -> _Requests:
+        """Send the restores and releases of holds that these resources request. Each must be the owner of its topic."""
+        requests = _Requests()
 
-        async def send(entity: TopicResource) -> None:
-            resource, trash = by_uid[entity.uid], TopicTrash(entity, listing.topics.get(entity.topic), listing.trash)
+        async def send(owner: TopicResource) -> None:
+            trash = TopicTrash(owner, listing.topics.get(owner.topic), listing.trash)
             try:
                 if (topic_id := trash.to_restore) is not None:
-                    # ORDER: the status records which deletion the request undoes. Without that, an operator that
-                    # restarts after the restore would also undo a second deletion.
-                    assert trash.restore is not None
-                    recorded = trash.restore.model_dump(by_alias=True)
-                    await self.entities.set_status(resource, resource["status"] | {"restore": recorded})
-                    if resource["status"].get("restore") == recorded:
-                        outcomes[entity.uid] = ""
-                        await actions.restore(brokers, answering, topic_id, may_swap=entity.may_swap)
+                    if await self._record_restore(by_uid[owner.uid], trash):
+                        requests.sent.add(owner.uid)
+                        await actions.restore(brokers, answering, topic_id, may_swap=owner.may_swap)
                 elif (topic_id := trash.to_release) is not None:
-                    outcomes[entity.uid] = ""
+                    requests.sent.add(owner.uid)
                     await actions.release_hold(brokers, answering, topic_id)
             except RefusedError as error:
-                outcomes[entity.uid] = str(error)
+                requests.refusals[owner.uid] = str(error)
             except NoAnswerError:
                 return  # The next list shows whether it took effect. Other topics do not wait for this one.
 
-        asking = (each for each in entities if each.restore_from is not None or each.release_hold)
-        await each_of((each for each in asking if first.get(each.topic) is each), send)
-        return outcomes
+        await each_of((each for each in owners if each.restore_from is not None or each.release_hold), send)
+        return requests
+
+    async def _record_restore(self, resource: Object, trash: TopicTrash) -> bool:
+        """Write to the status which deletion a restore undoes, and return whether the status has it now.
+
+        ORDER: before the restore. Otherwise an operator that restarts after it would also undo a second deletion.
+        """
+        assert trash.restore is not None
+        recorded = trash.restore.model_dump(by_alias=True)
+        await self.entities.set_status(resource, resource["status"] | {"restore": recorded})
+        return bool(resource["status"].get("restore") == recorded)
 
     async def _retained(self, entities: Sequence[TopicResource], by_uid: Mapping[str, Object]) -> set[str]:
         """Return the uids of resources in application namespaces whose deletionPolicy Delete cannot be honoured.

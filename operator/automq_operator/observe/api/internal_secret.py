@@ -28,7 +28,7 @@ def unusable_keys(secret: Object) -> list[str]:
 
 
 def is_owned_by(secret: Object, resource: Object) -> bool:
-    """Whether Kubernetes would delete the Secret with this resource, because an earlier release made that its owner."""
+    """Whether Kubernetes would delete the Secret with this resource."""
     return any(each["uid"] == resource["metadata"]["uid"] for each in secret["metadata"].get("ownerReferences", ()))
 
 

@@ -83,8 +83,8 @@ class Snapshot:
     """By node id, the racks of brokers that must run again because their WAL holds records (observe.brokers.unflushed)."""
     is_durability_enabled: bool = False
     """Whether a broker has reported that partitions are placed by durability."""
-    capabilities: frozenset[str] = frozenset()
-    """What the release of the responding broker supports (observe.zone_traffic)."""
+    old_broker_pods: tuple[str, ...] = ()
+    """The names of the pods whose broker is too old for this operator."""
     zone_map: WantedZoneMap = field(default_factory=WantedZoneMap)
     authority: Object | None = None
     """The Secret of the cluster's own CA. `certificate` is the Secret of the certificate that this CA signed."""

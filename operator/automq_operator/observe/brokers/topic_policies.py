@@ -7,7 +7,7 @@ policies is asked once after the operator's start, in case they were removed fro
 import math
 from typing import Final, Protocol
 
-from automq_broker.contract import admin, trash
+from automq_broker.contract import admin
 from automq_broker.contract.admin import topic_policies as contract
 
 from automq_operator.broker_api import A, Metadata, NoAnswerError, RefusedError
@@ -23,18 +23,6 @@ _LIMITS: Final = set(TopicPolicy.model_fields)
 class _Reader(Protocol):
     async def read(self, node_id: int, call: admin.Call, model: type[A], **query: str | int) -> A:
         """See BrokerApi."""
-
-
-def why_topic_version_is_missing(metadata: Metadata, subject: str) -> str:
-    """Return why the brokers refuse `subject`, which needs topic.version 1, as "Reason: message", or ""."""
-    if admin.TOPIC_TRASH not in metadata.cluster.capabilities:
-        return f"BrokersTooOld: the brokers' release does not support {subject}; set spec.version to a later one"
-    if trash.FEATURE in metadata.cluster.features_available:
-        return (
-            f"FeatureLevelTooLow: {subject} needs {trash.FEATURE} 1; set spec.featureUpgrades to Automatic, or run "
-            f"kafka-features upgrade --feature {trash.FEATURE}=1"
-        )
-    return ""
 
 
 class TopicPolicyMonitor:
@@ -54,7 +42,7 @@ class TopicPolicyMonitor:
         wanted = tuple(spec.topic_policies or ())
         if metadata is None:
             problem = "NoBrokerAnswers: the operator cannot reach any broker"
-        elif not (problem := why_topic_version_is_missing(metadata, "spec.topicPolicies")):
+        else:
             if self._is_due(wanted, now):
                 await self._read(brokers, metadata.cluster.answered_by, now)
             problem, self._was_outdated = self._error, self._differs(wanted)

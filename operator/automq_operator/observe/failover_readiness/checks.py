@@ -86,7 +86,9 @@ class ReadinessChecks:
                 await asyncio.sleep(0)  # with cached results, nothing else lets the reconcilers run
         gaps = [Gap(reason=reason, message=message, node_ids=tuple(ids)) for (reason, message), ids in found.items()]
         gaps.sort(key=lambda each: list(Missing).index(each.reason))
-        return FailoverReadiness(checked=checked, gaps=tuple(gaps), is_unattended=self._cluster.is_unattended)
+        return FailoverReadiness(
+            checked=checked, gaps=tuple(gaps), is_unattended=self._cluster.spec.failover.unattended
+        )
 
     async def _of_broker(self, volume: Volume, disk: Object) -> AsyncIterator[Finding]:
         host = self._hosts.get(volume.node_id) or volume.host
@@ -116,11 +118,8 @@ class ReadinessChecks:
         return Missing.VOLUME_NOT_REGIONAL, f"wal.durability is regional, but the volume cannot leave its zone: {risk}"
 
     def _setting_and_driver(self, volume: Volume) -> Iterator[Finding]:
-        if self._cluster.spec.failover.unattended is False:
+        if not self._cluster.spec.failover.unattended:
             yield Missing.UNATTENDED_OFF, "failover.unattended is false, so a failover waits for proof of death"
-        elif not self._cluster.is_unattended:
-            advice = "set it to true, so that a failover does not wait for proof of death"
-            yield Missing.UNATTENDED_NOT_SET, f"failover.unattended is unset in a cluster of an older release; {advice}"
         if self._snapshot.volumes is not None and not volume.is_exclusive:
             driver = f"this volume of the driver {volume.driver}" if volume.driver else "a volume without a CSI driver"
             yield (
@@ -150,7 +149,7 @@ class ReadinessChecks:
 
         A dry run checks only permissions, so it says nothing about EKS Auto Mode.
         """
-        is_needed = self._cluster.is_unattended and volume.is_exclusive and volume.can_force_detach
+        is_needed = self._cluster.spec.failover.unattended and volume.is_exclusive and volume.can_force_detach
         if is_needed and volume.driver == AUTO_MODE_DRIVER:
             risk = "so a dead node can keep its WAL volume until AWS replaces it"
             advice = "keep the WALs in S3 (wal.type: S3)"

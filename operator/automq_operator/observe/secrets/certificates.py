@@ -168,9 +168,7 @@ def stale_certificates(snapshot: Snapshot, cluster: Cluster, now: float) -> list
     """Return the Secrets that need a write, the CA's before the certificate's."""
     why = _why_authority(snapshot.authority, now, snapshot.annotation(names.ROTATE_CA))
     name = names.authority_secret(cluster.name)
-    reason = why or (
-        "it must be kept when the resource is deleted" if must_be_released(snapshot.authority, cluster) else ""
-    )
+    reason = why
     if not reason and snapshot.authority is not None and names.may_be_pruned(snapshot.authority):
         reason = "Argo CD must not prune it"
     found = [StaleObject(kind="Secret", name=name, why=reason)] if reason else []
@@ -178,12 +176,6 @@ def stale_certificates(snapshot: Snapshot, cluster: Cluster, now: float) -> list
     why = "its CA changes" if is_changing else _why_certificate(snapshot, subject(cluster), now)
     name = names.certificate_secret(cluster.name)
     return [*found, StaleObject(kind="Secret", name=name, why=why)] if why else found
-
-
-def must_be_released(authority: Object | None, cluster: Cluster) -> bool:
-    """Whether Kubernetes would delete the CA's Secret against deletionPolicy, because an earlier release gave it an owner."""
-    owners = authority["metadata"].get("ownerReferences", ()) if authority else ()
-    return cluster.spec.deletion_policy == "Retain" and any(each["uid"] == cluster.uid for each in owners)
 
 
 def _why_authority(secret: Object | None, now: float, wanted: str) -> str:

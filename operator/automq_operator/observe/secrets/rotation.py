@@ -45,8 +45,6 @@ def why_waiting(snapshot: Snapshot) -> str:
         return "NoAnswer: no broker runs"
     expected = 2 if has_previous(snapshot) else 1
     behind = {pod: count for pod, count in sorted(snapshot.secrets_accepted.items()) if count != expected}
-    if old := [pod for pod, count in behind.items() if count == 0]:
-        return f"BrokersTooOld: these pods read their secret only at the start, upgrade them: {', '.join(old)}"
     if silent := [pod for pod, count in behind.items() if count is None]:
         return f"NoAnswer: these pods do not report which secrets they have: {', '.join(silent)}"
     return f"Propagating: the changed Secret has not reached these pods yet: {', '.join(behind)}" if behind else ""

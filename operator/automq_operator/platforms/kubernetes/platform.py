@@ -20,7 +20,6 @@ from automq_operator.act.steps import carry_out
 from automq_operator.act.write_scheduler import WriteScheduler
 from automq_operator.broker_api import Metadata, NoAnswerError, RefusedError
 from automq_operator.decide.model import Plan, Policy
-from automq_operator.decide.scaling.cordons import without_lifted
 from automq_operator.kube import ConflictError, KubeApi, KubeError, NotFoundError, Object, UnavailableError
 from automq_operator.loop import StepFailedError
 from automq_operator.manifests.cluster import Cluster, Installation
@@ -32,10 +31,10 @@ from automq_operator.observe.brokers import cluster_id
 from automq_operator.observe.brokers.logins import LoginChecks
 from automq_operator.observe.brokers.metadata import answers_of, astray, chosen, unaccounted, unstuck
 from automq_operator.observe.brokers.rates import MBPS, RateTracker
+from automq_operator.observe.brokers.releases import OldBrokerPods
 from automq_operator.observe.brokers.stale_bucket import StaleBucketTimer, stale_bucket_candidates, stale_bucket_pods
 from automq_operator.observe.brokers.topic_policies import TopicPolicyMonitor
 from automq_operator.observe.brokers.unflushed import unflushed
-from automq_operator.observe.capabilities import capabilities
 from automq_operator.observe.drift import stale_objects, wanted_objects
 from automq_operator.observe.fields import node_name
 from automq_operator.observe.listeners.retained_sans import with_names_in_use
@@ -155,6 +154,7 @@ class KubernetesPlatform:
         self._samples: dict[Pool, tuple[tuple[float, Utilisation], ...]] = {}
         self._waiting = PendingTimer()
         self._stranded = StaleBucketTimer()
+        self._old_brokers = OldBrokerPods()
         self._logins = LoginChecks()
         self._topic_policies = TopicPolicyMonitor()
         self._zone_map = ZoneMapBuilder()
@@ -217,6 +217,9 @@ class KubernetesPlatform:
         nodes, metadata_at = with_stale_unready(snapshot.nodes, self._leases.stale), self._now()
         brokers, answering = brokers_of(snapshot.pods, snapshot.secret, self._connect, nodes)
         answers = await self._send_request(snapshot, brokers, answering, memory)
+        snapshot = replace(snapshot, old_broker_pods=self._old_brokers.update(snapshot.pods, answers))
+        if snapshot.old_broker_pods:
+            answers, answering = {}, ()
         self._metadata = chosen(snapshot, cluster, answers)
         known = self._metadata.brokers if self._metadata else ()
         self._revoked = {each.node_id for each in known if each.status is admin.BrokerStatus.RESCUING}
@@ -224,11 +227,11 @@ class KubernetesPlatform:
         snapshot = replace(
             snapshot, astray={each: answers[each].cluster.cluster_id for each in astray(snapshot, cluster, answers)}
         )
-        snapshot = self._with_zone_map(replace(snapshot, capabilities=capabilities(self._metadata)), cluster)
+        snapshot = self._with_zone_map(snapshot, cluster)
         snapshot = replace(snapshot, is_durability_enabled=is_durability_enabled(self._metadata))
         if cluster.second is None and "secondPool" in snapshot.resource["spec"]:
             cluster = desired_state.cluster_of(snapshot, installation, memory)
-        if (left_out := unflushed(snapshot, cluster, self._metadata)) or cluster.unsupported:
+        if left_out := unflushed(snapshot, cluster, self._metadata):
             snapshot = replace(snapshot, unflushed=left_out)
             cluster = desired_state.cluster_of(snapshot, installation, memory)
         if self._metadata is None or (snapshot.secret and is_owned_by(snapshot.secret, snapshot.resource)):
@@ -489,7 +492,7 @@ class KubernetesPlatform:
         A resource that has changed meanwhile gets its status in the next reconcile.
         """
         if self._refusal is None and self._unwritten is not None:
-            await self.remember(without_lifted(planned.memory, set(planned.steps) - failures.keys()))
+            await self.remember(planned.memory)
         if self._refusal is not None:
             raise self._refusal
         context, now = self._known(), self._now()
@@ -508,7 +511,6 @@ class KubernetesPlatform:
             generation=int(self._resource["metadata"].get("generation", 0)),
             replicas=_pods_by_pool(context.snapshot),
             cluster_id=cluster_id.binding_id(context.snapshot, context.cluster) or answered,
-            checked_by=cluster_id.checking_image(context.snapshot, context.cluster, self._metadata),
             memory=before.get("memory") or {},
             bases=desired_state.bases_of(replace(context.snapshot, resource=self._resource), context.cluster.spec),
             now=now,

@@ -58,7 +58,7 @@ class ReadinessMonitor:
             world=context.world,
             paused=paused,
         ).run()
-        if metadata is None or admin.FAILOVER_REPORTS not in metadata.cluster.capabilities:
+        if metadata is None:
             return
         try:
             await context.brokers.change(

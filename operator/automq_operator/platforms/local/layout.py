@@ -394,14 +394,21 @@ def _ports_file(data: Path) -> Path:
 
 
 def _with_registry_ports(data: Path, known: Mapping[int, Ports], brokers: int, first: int | None) -> dict[int, Ports]:
-    """Return this run's brokers with ports for the schema registry: the requested ones, or else those of an earlier run."""
+    """Return this run's brokers with ports for the schema registry. The branches are in the order of preference."""
     taken = _all_of({node_id: replace(each, schema_registry=0) for node_id, each in known.items()})
     found = {}
     for node_id in range(1, brokers + 1):
-        port = known[node_id].schema_registry
-        if not (port and _running(data, node_id)):
-            preferred = port or (known[1].schema_registry or schema_registry.PORT) + node_id - 1
-            port = _requested_port(first, node_id, taken) or _free_port(preferred, taken)
+        previous = known[node_id].schema_registry
+        if previous and _running(data, node_id):
+            port = previous  # the broker still listens on it
+        elif requested := _requested_port(first, node_id, taken):
+            port = requested
+        elif previous:
+            port = _free_port(previous, taken)
+        else:
+            # A new broker continues the sequence that begins at broker 1's port.
+            start = known[1].schema_registry or schema_registry.PORT
+            port = _free_port(start + node_id - 1, taken)
         found[node_id] = replace(known[node_id], schema_registry=port)
     return found
 

@@ -267,7 +267,7 @@ class LocalPlatform:
             case DrainBroker():
                 await broker_api.drain(self._api, self._fleet.answering, step.node_id)
             case UncordonBroker():
-                await broker_api.uncordon(self._api, self._fleet.answering, step.node_id, is_named=step.is_named)
+                await broker_api.uncordon(self._api, self._fleet.answering, step.node_id)
             case StopBroker():
                 self._stop(step)
             case RaiseFeatures():

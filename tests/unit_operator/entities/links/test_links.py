@@ -69,18 +69,6 @@ def test_only_missing_login_files_are_reported_as_pending(directory, reason):
     assert planner.condition_of(source_problem(raised.value)).reason == reason
 
 
-@pytest.mark.parametrize(
-    ("cause", "reason"),
-    [
-        ("/etc/automq/secrets has neither link-old/client.properties nor link-old.properties", "LoginPending"),
-        ("automq.link.login.dir is not set", "SourceLoginFailed"),
-    ],
-)
-def test_the_login_problem_of_an_older_broker_has_no_code_and_is_understood(cause, reason):
-    sent = {"subject": "", "reason": "SourceLoginFailed", "message": f"the login link-old does not exist: {cause}"}
-    assert planner.condition_of(api.LinkProblem.model_validate(sent)).reason == reason
-
-
 def test_a_login_reaches_the_brokers_and_is_rotated_without_a_restart():
     kafka = Links()
     api_server = kafka.world.api
@@ -152,18 +140,6 @@ def test_failures_of_topics_of_the_source_and_of_the_brokers_are_reported():
 def test_a_link_that_cannot_be_created_says_why(spec, reason):
     kafka = Links().linked(**spec)
     assert (kafka.reasons(), kafka.link(), events(kafka)) == ({"Ready": f"!{reason}"}, None, [("Warning", reason)])
-
-
-def test_a_link_waits_for_the_upgrade_of_all_brokers():
-    kafka = Links()
-    kafka.old_brokers = {0, 1, 2}
-    assert kafka.linked().reasons() == {"Ready": "!BrokersTooOld"}
-    kafka.old_brokers = {0}
-    kafka.reconcile()
-    assert kafka.reasons() == {"Ready": "!FeatureDisabled"}
-    kafka.old_brokers = set()
-    kafka.reconcile()
-    assert kafka.link() is not None
 
 
 def test_a_cluster_without_links_gets_no_call_and_its_reconciler_ends():

@@ -42,15 +42,13 @@ def test_the_status_follows_the_workers_reports_and_leaves_the_topic_ready():
     assert shown(topics) is None
 
 
-def test_the_status_stays_while_the_coordinator_is_away_and_goes_with_older_brokers(monkeypatch):
+def test_the_status_stays_while_the_coordinator_is_away():
     topics = Topics()
     topics.apply("clicks", config={tables.ENABLE: True})
     report(topics, state="running", stored_bad_rows=0)
     before = shown(topics)
     topics.world.table_coordinator = 9
     assert shown(topics) == before == {"name": "default.clicks", "state": "running", "reason": "", "badRows": 0}
-    monkeypatch.setattr(type(topics.world), "is_old", lambda *_: True)
-    assert (shown(topics), topics.ready_condition("clicks")[0]) == (None, "True")
 
 
 def test_a_broker_that_refuses_to_list_tables_does_not_keep_topics_from_becoming_ready(monkeypatch):

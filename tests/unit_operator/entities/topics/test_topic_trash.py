@@ -306,14 +306,6 @@ def test_hold_outlasts_config_changes_and_is_released_only_by_its_own_value(kafk
     assert status(kafka)["heldSince"] > since
 
 
-def test_brokers_without_a_trash_report_the_loss_as_before(kafka: Topics) -> None:
-    kafka.world.old_images.add(kafka.world.pod(0)["spec"]["containers"][0]["image"])
-    delete(kafka)
-    kafka.reconcile()
-    assert (kafka.ready_condition("payments")[1], trash_ids(kafka)) == ("TopicLost", [])
-    assert_rests(kafka)
-
-
 @pytest.mark.parametrize("by", ["the resource", "a client", "a spec that was not applied yet"])
 def test_deleted_resource_leaves_its_protected_topic_for_good(kafka: Topics, by: str) -> None:
     protected = {"deletionPolicy": "Delete", "config": {PROTECTION_CONFIG: True}}

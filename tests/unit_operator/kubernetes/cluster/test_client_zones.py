@@ -1,21 +1,19 @@
-"""The zone map that the operator gives the brokers: its sources, when it is written, and what older brokers get."""
+"""The zone map that the operator gives the brokers: its sources, and when it is written."""
 
 import ipaddress
 from typing import Any
 
 from automq_broker.contract.zones import ZONE_MAP_CONFIG, parse_zone_map
-from automq_operator import names
 from automq_operator.observe.nodes.client_zones import REFRESH_S
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from fakes.kubernetes.world import KubeWorld
-from unit_operator.kubernetes.rollout.support import FIRST, pods_of
+from unit_operator.kubernetes.rollout.support import pods_of
 
 SUBNETS = {"subnets": [{"zone": "a", "cidrs": ["172.16.0.0/20"]}, {"zone": "b", "cidrs": ["172.16.16.0/20"]}]}
 
 
-def started(*, is_old: bool = False, **spec: Any) -> tuple[KubeWorld, Reconciler]:
+def started(**spec: Any) -> tuple[KubeWorld, Reconciler]:
     world = KubeWorld.of(zones=("a", "b"))
-    world.old_images = {FIRST} if is_old else set()
     world.create(zones=["a", "b"], brokers={"replicas": 2} | spec.pop("brokers", {}), **spec)
     reconciler = world.operator()
     world.settle(reconciler)
@@ -113,26 +111,3 @@ def test_map_in_the_brokers_config_replaces_the_operators() -> None:
     give_pod_ranges(world)
     refresh(world, reconciler)
     assert world.configs == {ZONE_MAP_CONFIG: "x@10.0.0.0/8"}
-
-
-def test_older_brokers_get_no_map_and_only_given_subnets_are_reported() -> None:
-    world, reconciler = started(is_old=True)
-    give_pod_ranges(world)
-    refresh(world, reconciler)
-    assert (world.configured, world.condition("ConfigNotApplied")) == ([], {})
-    world.change(clientZones=SUBNETS)
-    world.run(reconciler, 2)
-    assert (world.configured, world.condition("ConfigNotApplied")["reason"]) == ([], "BrokersTooOld")
-
-
-def test_long_map_waits_while_brokers_run_different_images() -> None:
-    world, reconciler = started()
-    give_pod_ranges(world)
-    add_node(world, "n5", "a", *(f"10.{2 + each // 128}.{each % 128 * 2}.0/24" for each in range(400)))
-    container = world.api.objects["Pod", "shop", names.pod("orders", "b", 1000)]["spec"]["containers"][0]
-    container["image"] = "automq/broker:earlier"
-    refresh(world, reconciler)
-    assert world.configured == []
-    container["image"] = FIRST
-    refresh(world, reconciler)
-    assert zones_of(world, "10.2.0.9") == ["a"]

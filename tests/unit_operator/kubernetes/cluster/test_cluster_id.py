@@ -8,22 +8,15 @@ from automq_broker.settings import load_settings
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from fakes.kubernetes.world import KubeWorld
 from unit_operator.entities.support import Topics
-from unit_operator.kubernetes.rollout.support import at, uids
-
-OLD, NEW, NEWER = "automq/broker:0.1.0", "automq/broker:0.2.0", "automq/broker:0.3.0"
+from unit_operator.kubernetes.rollout.support import at
 
 
-def running(image: str = NEW, **spec: Any) -> tuple[KubeWorld, Reconciler]:
+def running(**spec: Any) -> tuple[KubeWorld, Reconciler]:
     world = KubeWorld.of()
-    world.old_images = {OLD}
-    world.create(image=image, wal={"type": "S3"}, storage=at("store.example"), **spec)
+    world.create(wal={"type": "S3"}, storage=at("store.example"), **spec)
     reconciler = world.operator()
     world.settle(reconciler)
     return world, reconciler
-
-
-def reported(world: KubeWorld) -> list[bool]:
-    return ["automq.cluster.id" in world.file_of(each) for each in world.api.of("Pod")]
 
 
 def empty_bucket(world: KubeWorld) -> None:
@@ -96,42 +89,12 @@ def test_wrong_store_endpoint_costs_one_broker_until_it_is_corrected() -> None:
     assert world.harmed == []
 
 
-def test_cluster_of_an_earlier_operator_gets_its_id_without_a_restart() -> None:
-    world, _ = running()
-    before, sets = uids(world), [each["metadata"]["resourceVersion"] for each in world.api.of("StatefulSet")]
-    world.status.pop("clusterIdCheckedBy", None)
-    reconciler = world.operator()
-    world.run(reconciler, 1)
-    assert reported(world) == [False] * 3
-    world.settle(reconciler)
-    assert reported(world) == [True] * 3
-    assert (uids(world), [each["metadata"]["resourceVersion"] for each in world.api.of("StatefulSet")]) == (
-        before,
-        sets,
-    )
-
-
-@pytest.mark.sampled(1)
-@pytest.mark.parametrize("images", [(OLD, NEW), (NEW, OLD), (NEW, NEWER), (NEW, OLD, NEW)])
-def test_previous_release_brokers_never_get_the_cluster_id_setting(images: tuple[str, ...]) -> None:
-    world, reconciler = running(images[0])
-    for image in images[1:]:
-        world.change(image=image)
-        for _ in range(40 if image == images[-1] else 6):
-            world.run(reconciler, 1)
-            assert not any(
-                world.is_old(pod) and it for pod, it in zip(world.api.of("Pod"), reported(world), strict=True)
-            )
-    assert (world.refusals, reported(world)) == ([], [images[-1] != OLD] * 3)
-
-
-def test_tag_moved_back_to_the_previous_release_costs_one_start() -> None:
+def test_brokers_of_a_new_image_check_the_id_from_their_first_start() -> None:
     world, reconciler = running()
-    world.old_images.add(NEW)
-    world.api.remove(world.pod(1))
-    world.run(reconciler, 10)
-    world.settle(reconciler)
-    assert (len(world.refusals), reported(world)) == (1, [False] * 3)
+    world.empty_endpoints = {"staging.example"}
+    world.change(storage=at("staging.example"), image="broker:2")
+    world.run(reconciler, 25, seconds=5)
+    assert world.condition("Ready")["reason"] == "NotInBucket"
 
 
 def test_cluster_id_in_the_spec_takes_precedence() -> None:
@@ -141,8 +104,9 @@ def test_cluster_id_in_the_spec_takes_precedence() -> None:
     assert [world.file_of(each).count("automq.cluster.id") for each in world.api.of("Pod")] == [1] * 3
 
 
-def test_a_second_cluster_of_old_brokers_is_named_and_gets_no_topics_until_it_is_accepted() -> None:
-    world, reconciler = running(OLD)
+def test_a_second_cluster_of_brokers_without_the_id_is_named_and_gets_no_topics_until_it_is_accepted() -> None:
+    world, reconciler = running()
+    world.misses_cluster_id = True
     kafka = Topics(world)
     empty_bucket(world)
     world.run(reconciler, 10)
@@ -165,7 +129,8 @@ def places(world: KubeWorld) -> list[bool]:
 def test_broker_without_the_id_that_serves_another_store_is_reported_and_corrected(epoch: int) -> None:
     world, reconciler = running()
     world.empty_endpoints, world.elsewhere_epoch = {"staging.example"}, epoch
-    world.change(storage=at("staging.example"), image=NEWER)
+    world.misses_cluster_id = True
+    world.change(storage=at("staging.example"))
     world.run(reconciler, 40, seconds=5)
     assert places(world) == [False, False, True]
     assert world.condition("Ready")["reason"] == "AnotherCluster"
@@ -191,8 +156,7 @@ def test_all_brokers_move_to_another_store_once_their_cluster_is_abandoned() -> 
 
 def test_no_volume_is_deleted_based_on_another_clusters_metadata() -> None:
     world = KubeWorld.of()
-    world.old_images = {OLD}
-    world.create(image=OLD)
+    world.create()
     reconciler = world.operator()
     world.settle(reconciler)
     world.clusters.append("kafka-2")

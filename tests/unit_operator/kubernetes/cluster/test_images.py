@@ -1,9 +1,7 @@
 """The default image name is never pulled, because it does not belong to the project on Docker Hub."""
 
 import pytest
-from automq_operator.manifests.cluster import Cluster
 from fakes.kubernetes.world import KubeWorld
-from unit_operator.kubernetes.rollout.support import uids
 
 
 def policies(world: KubeWorld) -> set[str]:
@@ -26,25 +24,6 @@ def test_the_default_name_is_never_pulled_and_other_images_have_the_policy_of_th
     world.create(**spec)
     world.settle(world.operator())
     assert policies(world) == {policy}
-
-
-@pytest.mark.thorough
-def test_a_new_operator_restarts_no_broker_for_the_pull_policy_and_the_next_rollout_changes_it(monkeypatch) -> None:
-    world = KubeWorld.of()
-    world.create()
-    with monkeypatch.context() as last_release:
-        last_release.setattr(Cluster, "pull_policy", property(lambda cluster: cluster.spec.image_pull_policy))
-        world.settle(world.operator())
-    before = uids(world)
-
-    reconciler = world.operator(version="0.2.0")
-    world.run(reconciler, 30)
-    assert (uids(world), policies(world)) == (before, {"IfNotPresent"})
-
-    world.change(version="0.2.0")
-    world.run(reconciler, 60)
-    world.settle(reconciler)
-    assert policies(world) == {"Never"}
 
 
 @pytest.mark.parametrize(("image", "is_advised"), [("automq/broker:0.2.0", True), ("registry.example/broker:1", False)])

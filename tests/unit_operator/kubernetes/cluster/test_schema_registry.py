@@ -9,14 +9,13 @@ import pytest
 from automq_broker.commands.common.client_properties import read_client_properties
 from automq_broker.commands.common.schema_registry import registry_of
 from automq_broker.settings import from_properties, load_settings
-from automq_operator.manifests import certificates, config, schema_registry, services, table_login, table_worker
+from automq_operator.manifests import certificates, config, services, table_login, table_worker
 from automq_operator.manifests.cluster import Cluster
 from automq_operator.manifests.manifests import manifests
 from automq_operator.spec import GROUP, KIND, VERSION, AutoMQClusterSpec
 from fakes.kubernetes.admission import admit
 from fakes.kubernetes.world import KubeWorld
 from unit_operator.entities.support import Users
-from unit_operator.kubernetes.rollout.support import FIRST, pods_of
 from unit_operator.manifests_support import SPECS, cluster
 
 ON = {"enabled": True}
@@ -120,21 +119,15 @@ def test_the_table_worker_prefers_the_registrys_listener_and_an_anonymous_one_ge
 
 
 @pytest.mark.thorough
-def test_the_registry_waits_for_a_release_that_has_it_and_its_service_goes_with_it() -> None:
+def test_the_service_of_the_registry_comes_and_goes_with_it() -> None:
     world = KubeWorld.of(zones=("a", "b"))
-    world.old_images = {FIRST}
     world.create(zones=["a", "b"])
     reconciler = world.operator()
     world.settle(reconciler)
-    before, service = pods_of(world), ("Service", "shop", "orders-schema-registry")
+    service = ("Service", "shop", "orders-schema-registry")
     world.change(schemaRegistry=ON)
-    world.run(reconciler, 10)
-    assert (pods_of(world), world.condition("ConfigNotApplied")["reason"]) == (before, "BrokersTooOld")
-    assert "registry" not in str([each["data"] for each in world.api.of("ConfigMap")])
-
-    world.change(version="0.2.0")
     world.run(reconciler, 80)
-    assert [schema_registry.is_in(each["spec"]) for each in world.api.of("Pod")] == [True] * 3
+    assert ["automq.schema.registry" in world.file_of(each) for each in world.api.of("Pod")] == [True] * 3
     assert (service in world.api.objects, world.condition("ConfigNotApplied")) == (True, {})
 
     world.change(schemaRegistry=None)

@@ -190,18 +190,6 @@ def test_switching_it_off_is_reported_without_an_alert_or_a_call_to_ec2(monkeypa
     assert (gauges(), asked) == ((3, 0), [])
 
 
-def test_a_cluster_of_an_older_release_gets_a_recommendation_and_no_alert(monkeypatch: pytest.MonkeyPatch) -> None:
-    world, _ = running()
-    del world.status["defaultUnattended"]
-    asked, reconciler = dry_runs(monkeypatch), world.operator()
-    assert recheck(world, reconciler) == {each: ["UnattendedNotSet"] for each in range(3)}
-    assert "set it to true" in world.condition("FailoverReady")["message"]
-    assert (gauges(), asked) == ((3, 0), [])
-    world.change(failover={"unattended": True})
-    world.run(reconciler, 3)
-    assert (world.condition("FailoverReady")["status"], gauges()) == ("True", (0, 1))
-
-
 def test_a_wal_in_a_bucket_needs_only_another_broker_and_a_node() -> None:
     world = KubeWorld.of(3, ZONES, denied=frozenset({("patch", "Node")}))
     world.create(zones=list(ZONES), wal={"type": "S3"})
@@ -218,14 +206,6 @@ def test_a_paused_cluster_is_not_ready() -> None:
     world.change(paused=True)
     world.run(reconciler, 3)
     assert world.condition("FailoverReady")["reason"] == "Paused"
-
-
-def test_older_brokers_get_no_report() -> None:
-    world = KubeWorld.of()
-    world.old_images.add("automq/broker:0.1.0")
-    world.create()
-    world.settle(reconciler := world.operator())
-    assert (recheck(world, reconciler), world.readiness_reports) == ({}, [])
 
 
 def test_a_new_operator_keeps_the_result_and_does_not_wait_for_a_check(monkeypatch: pytest.MonkeyPatch) -> None:

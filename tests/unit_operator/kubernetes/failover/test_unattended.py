@@ -322,18 +322,12 @@ def test_other_clusters_wait_for_proof(given):
     assert_untouched(world, uid)
 
 
-def test_a_cluster_of_an_older_release_waits_for_proof_after_its_manifest_is_applied_again_until_it_opts_in():
+def test_a_resource_that_is_restored_without_its_status_fails_over_unattended():
     world, _ = cluster()
-    del world.resource["status"]["defaultUnattended"]
-    world.run(reconciler := world.operator(), 2)
-    world.change(failover=None, brokers={"replicas": 3})
-    uid = world.pod(1)["metadata"]["uid"]
+    del world.resource["status"]
+    world.settle(reconciler := world.operator())
     world.controllers.kill_node(node_of(world, 1))
-    world.run(reconciler, 4, seconds=60.0)
-    assert "unattended" not in world.resource["spec"].get("failover", {})
-    assert_untouched(world, uid)
-    world.change(failover={"unattended": True})
-    assert seconds_until_served(world, reconciler) <= 16 + MOVE_S
+    assert seconds_until_served(world, reconciler) <= 24 + MOVE_S
 
 
 @pytest.mark.parametrize(

@@ -1,10 +1,7 @@
 """A cloud gives a pod its identity at pod creation, from the annotations that its ServiceAccount has at that time."""
 
 import pytest
-from automq_operator import names
 from automq_operator.kube import Object
-from automq_operator.manifests import brokers
-from automq_operator.observe import desired_state
 from fakes.kubernetes.world import KubeWorld
 from unit_operator.kubernetes.rollout.support import uids
 
@@ -28,18 +25,6 @@ def on_eks(good: str) -> KubeWorld:
 
     world.controllers.start = with_identity
     return world
-
-
-def by_last_release(world: KubeWorld, monkeypatch: pytest.MonkeyPatch, *changes: Object) -> None:
-    """Run the previous operator release, which recorded the ServiceAccount on neither pods nor StatefulSets."""
-    with monkeypatch.context() as last_release:
-        for module in (desired_state, brokers):
-            last_release.setattr(module, "account_digest", lambda _: "")
-        for change in ({}, *changes):
-            world.change(**change)
-            world.run(world.operator(), 80)
-    for each in world.api.of("StatefulSet"):
-        del each["metadata"]["annotations"][names.ACCOUNT]
 
 
 @pytest.mark.sampled(1)
@@ -70,28 +55,3 @@ def test_role_change_is_rolled_out_after_an_operator_crash_that_updated_only_the
     world.run(world.operator(), 60)
     assert len(uids(world)) == 3
     assert set(uids(world).values()).isdisjoint(pods.values())
-
-
-@pytest.mark.thorough
-@pytest.mark.skip_in_ci
-def test_a_new_operator_restarts_no_broker_for_its_role_until_that_changes(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = KubeWorld.of()
-    world.create(brokers=with_role("old"))
-    by_last_release(world, monkeypatch)
-    pods = uids(world)
-    world.run(reconciler := world.operator(), 40)
-    assert uids(world) == pods
-    world.change(brokers=with_role("new"))
-    world.run(reconciler, 60)
-    assert set(uids(world).values()).isdisjoint(pods.values())
-
-
-@pytest.mark.thorough
-@pytest.mark.skip_in_ci
-def test_new_operator_restarts_no_broker_for_a_former_zones_older_revision(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = KubeWorld.of(zones=("a", "b"))
-    world.create(zones=["a", "b"], brokers=with_role("old"))
-    by_last_release(world, monkeypatch, {"zones": ["a"]}, {"version": "0.2.0"})
-    pods = uids(world)
-    world.run(world.operator(), 40)
-    assert (len(pods), uids(world)) == (3, pods)

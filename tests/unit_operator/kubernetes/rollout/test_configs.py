@@ -87,15 +87,6 @@ def test_a_request_that_brokers_answer_with_400_has_the_reason_not_understood(mo
     assert world.condition("ConfigNotApplied")["reason"] == "NotUnderstood"
 
 
-def test_brokers_that_cannot_report_configs_are_sent_none() -> None:
-    world, reconciler = running_with_config({})
-    world.configs = None
-    world.change(brokers={"config": WEEK})
-    world.run(reconciler, 3)
-    assert world.condition("ConfigNotApplied")["reason"] == "BrokersTooOld"
-    assert world.configured == []
-
-
 @pytest.mark.thorough
 def test_operator_that_knows_more_dynamic_settings_restarts_no_broker() -> None:
     world = KubeWorld.of()

@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 from automq_broker.settings import load_settings
 from automq_operator import shutdown_timeout
-from automq_operator.manifests import pods
 from fakes.kubernetes.world import KubeWorld
 
 SETTING = "automq.shutdown.timeout.ms"
@@ -37,20 +36,6 @@ def test_grace_period_follows_a_longer_shutdown_timeout(
     world.create(brokers={"replicas": 1, "config": {SETTING: value} if value else {}, "template": {"env": env}})
     world.settle(world.operator())
     assert graces(world) == {grace_s}
-
-
-@pytest.mark.thorough
-def test_a_new_operator_restarts_no_broker_for_a_longer_grace(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = KubeWorld.of()
-    world.create(brokers={"config": {SETTING: "120000"}})
-    with monkeypatch.context() as last_release:
-        last_release.setattr(pods, "grace_s", lambda _: pods.GRACE_S)
-        world.settle(world.operator())
-    world.run(reconciler := world.operator(), 40)
-    assert graces(world) == {60}
-    world.change(version="0.2.0")
-    world.run(reconciler, 80)
-    assert graces(world) == {125}
 
 
 def test_the_operator_names_the_setting_as_brokers_do() -> None:

@@ -135,10 +135,9 @@ def test_restart_of_an_uncordoned_broker_waits_for_the_next_window() -> None:
     assert world.condition("RolloutHalted")["reason"] == "OutsideWindow"
 
 
-@pytest.mark.parametrize("tells_cordons", [True, False])
-def test_drained_broker_serves_again_despite_a_failed_uncordon_and_an_operator_restart(tells_cordons: bool) -> None:
+def test_drained_broker_serves_again_despite_a_failed_uncordon_and_an_operator_restart() -> None:
     world, reconciler = running()
-    world.tells_cordons, world.lost_uncordons = tells_cordons, 3
+    world.lost_uncordons = 3
     world.change(image="broker:2")
     while not world.brokers[2].cordoned:
         world.run(reconciler, 1)

@@ -19,7 +19,6 @@ from automq_operator.observe.pods.scheduling import is_placed_otherwise
 from automq_operator.spec import AutoMQClusterSpec
 from fakes.kubernetes.world import KubeWorld
 from fakes.processes.child_process import wait_until
-from unit_operator.kubernetes.rollout.support import FIRST, pods_of
 from unit_operator.manifests_support import SPECS, cluster
 
 LISTENERS = [
@@ -135,20 +134,3 @@ def test_relay_is_turned_on_and_off_one_broker_at_a_time_and_its_ports_close_las
     rules = world.api.objects["NetworkPolicy", "shop", "orders-broker"]["spec"]["ingress"]
     assert not is_open(rules, contract.PORT, to_anyone=False)
     assert world.harmed == []
-
-
-@pytest.mark.thorough
-def test_relay_waits_for_a_release_that_has_it() -> None:
-    world = KubeWorld.of(zones=("a", "b"))
-    world.old_images = {FIRST}
-    world.create(zones=["a", "b"])
-    reconciler = world.operator()
-    world.settle(reconciler)
-    before = pods_of(world)
-    world.change(relay={})
-    world.run(reconciler, 10)
-    assert (pods_of(world), world.condition("ConfigNotApplied")["reason"]) == (before, "BrokersTooOld")
-    assert "relay" not in str([each["data"] for each in world.api.of("ConfigMap")])
-    world.change(version="0.2.0")
-    world.run(reconciler, 80)
-    assert (with_relays(world), world.condition("ConfigNotApplied")) == ([True] * 3, {})

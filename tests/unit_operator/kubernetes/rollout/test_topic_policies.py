@@ -2,7 +2,7 @@
 
 import pytest
 from automq_broker.contract import admin
-from automq_broker.metadata import features, topic_policies
+from automq_broker.metadata import topic_policies
 from unit_operator.entities.support import Topics, as_new_cluster
 from unit_operator.kubernetes.rollout.support import pods_of
 
@@ -87,35 +87,6 @@ def test_idle_cluster_is_asked_once_a_minute_and_only_if_it_has_policies(kafka: 
     records = len(kafka.meta.records)
     world.run(reconciler, 13, seconds=10.0)
     assert (world.read, len(kafka.meta.records)) == (["topic-policies"] * reads, records)
-
-
-def test_low_feature_level_is_reported_and_raised_only_on_request(kafka: Topics) -> None:
-    world, reconciler = kafka.world, kafka.world.operator()
-    world.features_available = {"topic.version": features.available(Topics().meta.state)["topic.version"]}
-    world.change(topicPolicies=[SHOP], brokers={"config": CONFIGS})
-    world.settle(reconciler)
-    assert (policies(kafka), world.features_available) == (set(), {"topic.version": 1})
-    assert reported(kafka)[:2] == ("False", "FeatureLevelTooLow")
-    assert reported(kafka, "ConfigNotApplied")[:2] == ("True", "FeatureLevelTooLow")
-    assert set(world.configs) == {"automq.erasure.deadline.ms", "log.retention.ms"}
-
-    before = pods_of(world)
-    world.change(featureUpgrades="Automatic")
-    world.settle(reconciler)
-    assert (reported(kafka)[:2], reported(kafka, "ConfigNotApplied")) == (("True", "Applied"), ())
-    assert (world.configs, pods_of(world)) == (CONFIGS, before)
-
-
-def test_older_brokers_are_reported_and_still_get_the_other_configs(kafka: Topics) -> None:
-    world, reconciler = kafka.world, kafka.world.operator()
-    before = pods_of(world)
-    world.old_images.add(world.pod(0)["spec"]["containers"][0]["image"])
-    world.change(topicPolicies=[SHOP], brokers={"config": CONFIGS})
-    world.read.clear()
-    world.settle(reconciler)
-    assert reported(kafka)[:2] == ("False", "BrokersTooOld")
-    assert reported(kafka, "ConfigNotApplied")[:2] == ("True", "BrokersTooOld")
-    assert (world.configs, world.read, pods_of(world)) == ({"log.retention.ms": "1"}, [], before)
 
 
 def test_refusal_of_the_brokers_is_quoted() -> None:

@@ -51,24 +51,13 @@ def test_cluster_deleted_during_a_change_has_no_idle_broker_when_recreated(
     assert idle(world) == []
 
 
-@pytest.mark.parametrize("tells_cordons", [True, False])
-def test_manually_drained_broker_stays_drained_through_a_rolling_restart(tells_cordons: bool) -> None:
+def test_manually_drained_broker_stays_drained_through_a_rolling_restart() -> None:
     world, operator = three()
-    world.tells_cordons = tells_cordons
     world.brokers[1].cordoned = True
     world.change(image=IMAGE)
     world.run(operator, 100, seconds=5.0)
     assert idle(world) == [1]
     assert world.condition("Progressing")["status"] == "False"
-
-
-def test_brokers_upgraded_to_owned_cordons_in_this_rollout_get_partitions_back() -> None:
-    world, operator = three()
-    world.tells_cordons = False
-    change(world, operator, "rollout")
-    world.tells_cordons = True
-    world.run(operator, 100, seconds=5.0)
-    assert idle(world) == []
 
 
 @pytest.mark.parametrize(
@@ -111,18 +100,6 @@ def test_manual_cordon_set_between_snapshot_and_step_stays(monkeypatch: pytest.M
     world.run(operator, 50, seconds=5.0)
     assert idle(world) == drained != []
     assert world.condition("Progressing")["status"] == "False"
-
-
-def test_old_broker_drained_manually_right_after_an_uncordon_stays_drained() -> None:
-    world, operator = three()
-    world.tells_cordons = False
-    change(world, operator, "rollout")
-    (node_id,) = idle(world)
-    while world.brokers[node_id].cordoned:
-        world.run(operator, 1)
-    world.brokers[node_id].cordoned = True
-    world.run(world.operator(), 100, seconds=5.0)
-    assert idle(world) == [node_id]
 
 
 def test_scale_in_to_the_broker_that_a_rollout_just_drained_finishes() -> None:

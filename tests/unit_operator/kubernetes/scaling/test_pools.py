@@ -83,22 +83,6 @@ def test_a_new_cluster_is_ready_only_with_both_pools() -> None:
     assert world.condition("Ready")["status"] == "True"
 
 
-def test_older_brokers_get_no_second_pool() -> None:
-    world = KubeWorld.of()
-    world.old_images.add("automq/broker:0.1.0")
-    world.create(secondPool=S3, brokers={"replicas": 1, "config": {DEFAULT: "regional", "num.partitions": "6"}})
-    settle(world, reconciler := world.operator())
-    assert (serving(world), world.condition("PoolBlocked")["reason"]) == ([0], "BrokersTooOld")
-    assert DEFAULT not in world.configs
-    world.change(brokers=world.resource["spec"]["brokers"] | {"replicas": 0})
-    settle(world, reconciler)
-    assert serving(world) == [0]
-    world.change(version="0.4.0")
-    settle(world, reconciler)
-    assert (serving(world), world.condition("PoolBlocked")) == ([500, 501, 502], {})
-    assert world.configs[DEFAULT] == "regional"
-
-
 def test_each_pool_is_scaled_and_restarted_alone() -> None:
     world, reconciler = running()
     world.has_regional_topics = True

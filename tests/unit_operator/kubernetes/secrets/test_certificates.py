@@ -209,7 +209,7 @@ def test_a_name_that_the_issuer_refuses_can_be_corrected():
 AUTHORITY = ("Secret", "shop", "orders-authority")
 
 
-def own_as_earlier_releases_did(world: KubeWorld) -> None:
+def own_as_an_interrupted_deletion_does(world: KubeWorld) -> None:
     owners = world.api.objects["Secret", "shop", "orders-certificate"]["metadata"]["ownerReferences"]
     world.api.objects[AUTHORITY]["metadata"]["ownerReferences"] = list(owners)
 
@@ -235,18 +235,9 @@ def test_clients_keep_trusting_a_recreated_cluster(tmp_path: Path) -> None:
 def test_the_last_policy_counts(first: str, last: str, is_owned: bool) -> None:
     world, _ = running(deletionPolicy=first)
     if is_owned:
-        own_as_earlier_releases_did(world)
+        own_as_an_interrupted_deletion_does(world)
     world.change(deletionPolicy=last)
     assert stays_after_the_end(world) == (last == "Retain")
-
-
-def test_existing_cluster_drops_its_ownership_of_the_ca_and_changes_nothing_else() -> None:
-    world, reconciler = running()
-    own_as_earlier_releases_did(world)
-    before = [dict(each["data"]) for each in world.api.of("Secret")]
-    world.settle(reconciler)
-    assert names.is_orphan(world.api.objects[AUTHORITY], names.labels("orders"))
-    assert [each["data"] for each in world.api.of("Secret")] == before
 
 
 @pytest.mark.sampled(2)
@@ -268,11 +259,3 @@ def test_delete_needs_no_change_of_owners() -> None:
     world, _ = running(deletionPolicy="Delete")
     world.api.denied = frozenset({("patch", "Secret")})
     assert not stays_after_the_end(world)
-
-
-def test_owner_that_may_not_be_removed_is_reported_with_a_remedy() -> None:
-    world, reconciler = running()
-    own_as_earlier_releases_did(world)
-    world.api.denied = frozenset({("patch", "Secret")})
-    world.run(reconciler, 8)
-    assert "remove the ownerReferences of Secret orders-authority" in world.condition("Degraded")["message"]

@@ -111,8 +111,7 @@ def test_each_step_of_a_new_inter_broker_secret_waits_for_every_broker() -> None
     old, _ = after(1, 1, 1)
     token = held(world, "orders-internal")[names.TOKEN_KEY]
     annotate(world, names.ROTATE_SECRET, "today")
-    assert after(1, 0, 1) == (old, None), "one broker is of a release that cannot follow"
-    assert world.condition("SecretRotationPending")["reason"] == "BrokersTooOld"
+    assert after(1, 2, 1) == (old, None), "one broker still has the secrets of the last rotation"
     new, previous = after(1, 1, 1)
     assert new != old == previous
     reconciler = world.operator()
