@@ -124,7 +124,7 @@ def helm(platform: Platform, kubectl: Kubectl) -> Iterator[Helm]:
 @pytest.fixture
 def operator(platform: Platform, kubectl: Kubectl, helm: Helm) -> None:
     """One operator for the test's namespace, with only the permissions that its chart grants."""
-    beside = {"replicas": 1, "nodeTaints": {"enabled": True}, "uninstallCheck": {"enabled": False}}
+    beside = {"replicas": 1, "uninstallCheck": {"enabled": False}}
     helm.put("automq", OPERATOR, operator_values(platform, str(kubectl.namespace)) | beside)
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from kubernetes import client, config
 
-from e2e.cluster import layout, local, node, waiting
+from e2e.cluster import layout, node, waiting
 from e2e.cluster.kubectl import Kubectl, KubectlError
 from e2e.conftest import Orders
 from e2e.support import budgets
@@ -15,9 +15,6 @@ from e2e.support.brokers import brokers, has_ready
 from e2e.support.helm import OPERATOR, Helm, HelmError, operator_values
 from e2e.support.platform import Platform
 from e2e.support.pods import consume, produce, roll_out, uid_of
-
-TAINT = "node.kubernetes.io/out-of-service"
-UNREACHABLE = "node.kubernetes.io/unreachable"
 
 
 def account(kubectl: Kubectl) -> str:
@@ -53,49 +50,11 @@ def test_without_the_cluster_role_a_cluster_lives_and_says_what_is_off(
 
 
 @pytest.mark.usefixtures("machines")
-def test_operator_may_only_set_its_own_taint_and_only_on_a_node_that_is_not_ready(
-    kubectl: Kubectl, helm: Helm, platform: Platform, cluster: Kubectl
-) -> None:
-    values = operator_values(platform, str(kubectl.namespace))
-    helm.put("automq", OPERATOR, values | {"nodeTaints": {"enabled": True}, "unattendedFailover": {"enabled": True}})
-    own, foreign = f"{TAINT}=automq-operator:NoExecute", f"{TAINT}=nodeshutdown:NoExecute"
-    who = account(kubectl)
-    waiting.until(lambda: is_denied(cluster, who, "taint", "node", "b2", own), "the policy is in force", seconds=30)
-
-    assert "that is ready" in denial(cluster, who, "taint", "node", "b2", own)
-    for patch in (
-        '{"spec":{"unschedulable":true}}',
-        '{"metadata":{"labels":{"a":"b"}}}',
-        '{"metadata":{"annotations":{"a":"b"}}}',
-        '{"metadata":{"finalizers":["a.example/b"]}}',
-    ):
-        assert "nothing of a node but its taints" in denial(cluster, who, "patch", "node", "b2", "-p", patch)
-    assert "no taint but" in denial(cluster, who, "taint", "node", "b2", "a=b:NoSchedule")
-    status = ("patch", "node", "b2", "--subresource=status", "-p", '{"status":{"phase":"Running"}}')
-    assert "forbidden" in denial(cluster, who, *status)
-    assert "forbidden" in denial(cluster, who, "delete", "node", "b2")
-
-    victim = layout.node("b2")
-    node.kill(victim)
-    # kubectl rewrites all taints, so one that Kubernetes sets meanwhile would be another reason for a denial.
-    waiting.until(
-        lambda: is_unreachable(cluster, "b2"), "b2 has Kubernetes' own taints", seconds=budgets.NODE_NOT_READY
-    )
-    assert "has the value automq-operator" in denial(cluster, who, "taint", "node", "b2", foreign)
-    assert "nothing of a node" in denial(cluster, who, "patch", "node", "b2", "-p", '{"spec":{"unschedulable":true}}')
-    cluster.run("taint", "node", "b2", own, who)
-    cluster.run("taint", "node", "b2", f"{TAINT}-", who)
-    local.vouch_dead(victim)
-    assert "only the taint that it set" in denial(cluster, who, "taint", "node", "b2", f"{TAINT}-")
-
-
-@pytest.mark.usefixtures("machines")
-@pytest.mark.parametrize("may_taint", [True, False], ids=["with nodeTaints", "default"])
 def test_operator_may_only_remove_volumes_in_use_from_a_nodes_status(
-    kubectl: Kubectl, helm: Helm, platform: Platform, cluster: Kubectl, manifest: Callable[..., str], may_taint: bool
+    kubectl: Kubectl, helm: Helm, platform: Platform, cluster: Kubectl, manifest: Callable[..., str]
 ) -> None:
     kubectl.apply(manifest("ledger"))
-    values = {"nodeTaints": {"enabled": may_taint}, "unattendedFailover": {"enabled": True}, "replicas": 1}
+    values = {"unattendedFailover": {"enabled": True}, "replicas": 1}
     helm.put("automq", OPERATOR, operator_values(platform, str(kubectl.namespace)) | values)
     roll_out(kubectl, "ledger", seconds=budgets.POD_RUNS)
     who = account(kubectl)
@@ -114,7 +73,7 @@ def test_operator_may_only_remove_volumes_in_use_from_a_nodes_status(
         assert "may only remove entries" in patch_status(cluster, who, "a1", change), change
         assert "may only remove entries" in patch_status(cluster, who, "a1", change, removal), change
     cordon = ("patch", "node", "a1", "-p", '{"spec":{"unschedulable":true}}')  # `kubectl cordon` exits with 0 if denied
-    assert ("nothing of a node" if may_taint else "forbidden") in denial(cluster, who, *cordon)
+    assert "forbidden" in denial(cluster, who, *cordon)
 
     is_there = {"op": "test", "path": "/status/volumesInUse/0", "value": volume}
     assert patch_status(cluster, who, "a1", is_there, removal) == ""
@@ -142,22 +101,6 @@ def denial(cluster: Kubectl, who: str, *command: str) -> str:
     with pytest.raises(KubectlError) as refused:
         cluster.run(*command, who)
     return str(refused.value)
-
-
-def is_unreachable(cluster: Kubectl, name: str) -> bool:
-    """Whether the node has both taints of an unreachable node."""
-    taints = cluster.get("node", name)["spec"].get("taints", [])
-    return {each["effect"] for each in taints if each["key"] == UNREACHABLE} == {"NoSchedule", "NoExecute"}
-
-
-def is_denied(cluster: Kubectl, who: str, *command: str) -> bool:
-    """Whether the command is denied. A new policy takes a moment to apply, so a taint that got through is removed."""
-    try:
-        cluster.run(*command, who)
-    except KubectlError:
-        return True
-    cluster.run("taint", "node", "b2", f"{TAINT}-")
-    return False
 
 
 @pytest.mark.usefixtures("operator")

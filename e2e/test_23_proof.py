@@ -10,40 +10,15 @@ from e2e.cluster.kubectl import Kubectl
 from e2e.conftest import Figure, Orders
 from e2e.support import budgets
 from e2e.support.brokers import brokers, has_ready, id_of, kill_node, one_of_two, status
-from e2e.support.helm import OPERATOR, Helm, operator_values
 from e2e.support.load import LoadOn
 from e2e.support.node_kill import ALONE, FULL_WAL, RARE_UPLOADS, adopted, delete_as_cloud_controller
-from e2e.support.platform import Platform
 
 pytestmark = pytest.mark.usefixtures("cloud_delays", "attended")
 
-LIMITS = {True: budgets.TAKEN_OVER_BY_TAINT, False: budgets.TAKEN_OVER_BY_DETACH}
-
-
-@pytest.fixture
-def may_taint() -> bool:
-    return True
-
-
-@pytest.fixture
-def operator(platform: Platform, kubectl: Kubectl, helm: Helm, may_taint: bool) -> None:
-    """One operator, with or without the permission to taint nodes."""
-    values = operator_values(platform, str(kubectl.namespace)) | {
-        "replicas": 1,
-        "nodeTaints": {"enabled": may_taint},
-        "uninstallCheck": {"enabled": False},
-    }
-    helm.put("automq", OPERATOR, values)
-
 
 @pytest.mark.usefixtures("operator")
-@pytest.mark.parametrize(
-    ("taints", "may_taint"), [(True, True), (False, True), (True, False)], ids=["taint", "detach", "forbidden"]
-)
-def test_a_stopped_instance_is_proof_enough(
-    kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure, taints: bool, may_taint: bool
-) -> None:
-    failover = {"proof": {"cloudApi": "EC2"}, "release": {"taintNode": taints}}
+def test_a_stopped_instance_is_proof_enough(kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure) -> None:
+    failover = {"proof": {"cloudApi": "EC2"}}
     spec = {"template": {"affinity": ALONE, "labels": {"team": "orders"}}, "config": FULL_WAL}
     clients = load(orders(brokers=spec, failover=failover))
     pod = one_of_two(kubectl)
@@ -51,10 +26,8 @@ def test_a_stopped_instance_is_proof_enough(
     victim = layout.node(brokers(kubectl)[pod])
     killed = stop(victim)
     took = clients.writable_after(killed, seconds=240)
-    way = ("taint" if taints else "detach") if may_taint else "detach after a refused taint"
-    figure(f"node stopped, EC2 says so -> everything is writable, by {way}", took, most=LIMITS[taints and may_taint])
+    figure("node stopped, EC2 says so -> everything is writable", took, most=budgets.TAKEN_OVER_BY_DETACH)
     waiting.until(lambda: adopted(kubectl), "the recovery is reported", seconds=budgets.TAKEN_OVER)
-    waiting.until(lambda: not is_out_of_service(kubectl, victim), "no taint is left", seconds=budgets.TAKEN_OVER)
     clients.judge()
 
 
@@ -128,38 +101,31 @@ def test_unresponsive_machine_that_ec2_reports_as_running_is_left_alone(
 def test_deletion_with_a_stopped_instance_finishes_and_keeps_that_brokers_volume(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
 ) -> None:
-    failover = {"proof": {"cloudApi": "EC2"}, "release": {"taintNode": True}}
+    failover = {"proof": {"cloudApi": "EC2"}}
     spec = {"template": {"affinity": ALONE}, "config": RARE_UPLOADS}
     load(orders(brokers=spec, failover=failover, deletionPolicy="Delete")).judge()
     pod = one_of_two(kubectl)
     victim = layout.node(brokers(kubectl)[pod])
     began = stop(victim)
-    kubectl.run("delete", "amq", "orders", seconds=budgets.TAKEN_OVER_BY_TAINT + budgets.CLUSTER_ENDED)
+    kubectl.run("delete", "amq", "orders", seconds=budgets.TAKEN_OVER_BY_DETACH + budgets.CLUSTER_ENDED)
     figure("deleted beside a stopped node -> gone", time.monotonic() - began)
     claims = [each["metadata"] for each in kubectl.list("pvc")]
     assert any(each["name"].endswith(pod) and "deletionTimestamp" not in each for each in claims)
-    assert not is_out_of_service(kubectl, victim)
 
 
 @pytest.mark.usefixtures("operator")
 def test_a_broker_whose_adopters_a_quota_refuses_recovers_its_log_itself(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
 ) -> None:
-    failover = {"proof": {"cloudApi": "EC2"}, "release": {"taintNode": True}}
+    failover = {"proof": {"cloudApi": "EC2"}}
     clients = load(orders(brokers={"config": RARE_UPLOADS}, failover=failover))
     # The scope is pods with a deadline: adopters, and no broker.
     kubectl.run("create", "quota", "no-jobs", "--hard=pods=0", "--scopes=Terminating")
     stopped = stop(layout.node(brokers(kubectl)[one_of_two(kubectl)]))
-    figure("node stopped, adopters refused -> everything is writable", clients.writable_after(stopped, seconds=180))
+    figure("node stopped, adopters refused -> everything is writable", clients.writable_after(stopped, seconds=240))
     assert any("exceeded quota" in each.get("message", "") for each in kubectl.list("events"))
     waiting.until(lambda: has_ready(kubectl, 3), "three brokers are healthy", seconds=budgets.CLUSTER_READY)
     clients.judge()
-
-
-def is_out_of_service(kubectl: Kubectl, victim: layout.Node) -> bool:
-    """Whether the node has the out-of-service taint."""
-    taints = kubectl.get("node", victim.name)["spec"].get("taints", [])
-    return any(each["key"].endswith("/out-of-service") for each in taints)
 
 
 def stop(victim: layout.Node) -> float:

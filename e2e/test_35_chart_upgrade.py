@@ -4,9 +4,12 @@ The released charts run this checkout's images, so these tests cover the CRDs an
 """
 
 import json
+import tarfile
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
+import yaml
 
 from e2e.cluster import waiting
 from e2e.cluster.kubectl import Kubectl, Manifest
@@ -31,12 +34,33 @@ SMALL = {"brokers": {"replicas": 2}}
 
 
 @pytest.fixture
-def operator_settings(kubectl: Kubectl, helm: Helm, platform: Platform) -> Values:
+def operator_settings(kubectl: Kubectl, helm: Helm, platform: Platform, tmp_path: Path) -> Values:
     """The values of the operator's release, which is installed from the released chart."""
     values = operator_values(platform, str(kubectl.namespace)) | {"replicas": 1}
     kubectl.run("delete", "crd", "automqclusters.automq.io", "--ignore-not-found", seconds=60)
-    helm.put("automq", RELEASED_OPERATOR, values)
+    helm.put("automq", released_operator_chart(tmp_path), values)
     return values
+
+
+def released_operator_chart(folder: Path) -> Path:
+    """Unpack the released chart, and give its CRD this checkout's schema of `failover`.
+
+    The released schema fills in defaults for fields that this checkout's operator does not accept.
+    """
+    with tarfile.open(RELEASED_OPERATOR) as archive:
+        archive.extractall(folder, filter="data")
+    chart, crd = folder / "automq-operator", "files/automqclusters.yaml"
+    released, current = (yaml.safe_load((each / crd).read_text()) for each in (chart, OPERATOR))
+    for version in released["spec"]["versions"]:
+        spec_fields(version)["failover"] = spec_fields(current["spec"]["versions"][0])["failover"]
+    (chart / crd).write_text(yaml.safe_dump(released))
+    return chart
+
+
+def spec_fields(version: Manifest) -> Manifest:
+    """Return the schemas of the spec's fields in one version of a CRD."""
+    fields: Manifest = version["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]
+    return fields
 
 
 def test_an_open_cluster_stays_open_and_its_upgrade_names_the_values_for_that(

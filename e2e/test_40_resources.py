@@ -38,10 +38,6 @@ NEVER: dict[str, tuple[Change, str]] = {
     "a port of the brokers'": ({"listeners": [{"name": "plain", "port": 9091}]}, "are reserved"),
     "one port twice": ({"listeners": [{"name": "one"}, {"name": "two"}]}, "two listeners have the same port"),
     "TLS without a certificate": ({"listeners": [{"name": "plain", "tls": True}]}, "security.tls names no certificate"),
-    "a machine ended without proof": (
-        {"failover": {"proof": {"terminateInstance": True}}},
-        "terminateInstance needs cloudApi EC2",
-    ),
     "a node port without names": (
         {"listeners": [{"name": "outside", "type": "NodePort", "port": 9094}]},
         "needs advertised.hostTemplate",

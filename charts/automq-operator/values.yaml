@@ -66,11 +66,6 @@ unattendedFailover:
   # needs this. It has no effect without `rbac.clusterRole`.
   enabled: true
 
-nodeTaints:
-  # -- Whether the operator may set the taint `node.kubernetes.io/out-of-service` on NotReady nodes and remove its own
-  # taint. A ValidatingAdmissionPolicy restricts its patches of nodes to that. `failover.release.taintNode` needs this.
-  enabled: false
-
 serviceAccount:
   # -- Whether the chart creates the operator's ServiceAccount.
   create: true

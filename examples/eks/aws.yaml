@@ -46,11 +46,6 @@ Parameters:
     Type: String
     Default: automq-operator
     Description: Empty if the operator has its role already, as with a second AutoMQCluster.
-  AllowTerminateInstances:
-    Type: String
-    Default: "false"
-    AllowedValues: ["true", "false"]
-    Description: For failover.proof.terminateInstance. Covers the instances that Karpenter launched for this EKS cluster.
   AutoModeClusterRole:
     Type: String
     Default: ""
@@ -62,7 +57,6 @@ Conditions:
   HasRelayBucketName: !Not [!Equals [!Ref RelayBucketName, ""]]
   HasBackupBucketName: !Not [!Equals [!Ref BackupBucketName, ""]]
   HasOperator: !Not [!Equals [!Ref OperatorServiceAccount, ""]]
-  MayTerminate: !Equals [!Ref AllowTerminateInstances, "true"]
 
 Resources:
   Bucket:
@@ -358,13 +352,6 @@ Resources:
           - Effect: Allow
             Action: ["ec2:DetachVolume"]
             Resource: !Sub "arn:${AWS::Partition}:ec2:${AWS::Region}:${AWS::AccountId}:instance/*"
-          - !If
-            - MayTerminate
-            - Effect: Allow
-              Action: ["ec2:TerminateInstances"]
-              Resource: !Sub "arn:${AWS::Partition}:ec2:${AWS::Region}:${AWS::AccountId}:instance/*"
-              Condition: {StringEquals: {"aws:ResourceTag/eks:eks-cluster-name": !Ref EksCluster}}
-            - !Ref AWS::NoValue
 
   OperatorRole:
     Type: AWS::IAM::Role

@@ -52,7 +52,6 @@ class EventReason(StrEnum):
     WAL_UNAVAILABLE = "WALUnavailable", _WARNING, "A failed broker's WAL cannot be recovered yet"
     ZONE_UNREACHABLE = "ZoneUnreachable", _WARNING, "No broker of a zone serves"
     NODE_OUT_OF_SERVICE = "NodeOutOfService", _WARNING, "A node is Ready again but still tainted out-of-service"
-    TAINT_REMOVED = "TaintRemoved", _NORMAL, "The operator has removed its own out-of-service taint from a node"
 
     STARTING_BROKER = "StartingBroker", _NORMAL, "A broker's pod is being replaced so that the broker starts"
     DRAINING_BROKER = "DrainingBroker", _NORMAL, "A broker's partitions are moving to other brokers"

@@ -104,11 +104,6 @@ an owner as part of the Application of that name."""
 TOPOLOGY_ZONE: Final = "topology.kubernetes.io/zone"
 INSTANCE_TYPE: Final = "node.kubernetes.io/instance-type"
 OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
-OWN_TAINT: Final = "automq-operator"
-"""Value of the out-of-service taint that the operator sets.
-
-That taint is no proof of death, and the operator removes no other.
-"""
 POD_INDEX: Final = "apps.kubernetes.io/pod-index"
 POD_NAME: Final = "statefulset.kubernetes.io/pod-name"
 POD_REVISION: Final = "controller-revision-hash"

@@ -364,18 +364,6 @@ class ForgetBroker:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class UntaintHost:
-    """A planned action that removes the operator's own out-of-service taint from a node."""
-
-    TYPE: ClassVar = StepType(
-        "UntaintHost", EventReason.TAINT_REMOVED, "remove the out-of-service taint from node {step.host}"
-    )
-
-    host: str
-    reason: str
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class LetGo:
     """A planned action that removes the operator's finalizers from a deleted cluster once its cleanup is complete."""
 
@@ -405,7 +393,6 @@ Step = (
     | ApplyObject
     | DeleteObject
     | DeleteVolume
-    | UntaintHost
     | LetGo
 )
 
@@ -423,7 +410,6 @@ def node_of(step: Step) -> int | None:
             | ScaleTo()
             | ApplyObject()
             | DeleteObject()
-            | UntaintHost()
             | LetGo()
         ):
             return None

@@ -85,12 +85,6 @@ class Host:
     is_leaving: bool = False
     machine: str = ""
     """The provider's instance id, which is never reused."""
-    is_tainted: bool = False
-    """Whether the operator itself has tainted the host out-of-service."""
-    is_in_use: bool = True
-    """Whether one of the cluster's pods or volumes is on the host."""
-    has_attachments: bool = False
-    """Whether any volume, of any cluster, is attached to the host."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -47,7 +47,7 @@ WIDE: Object = {
     "security": {"tls": {"issuerRef": {"name": "letsencrypt", "kind": "ClusterIssuer"}}, "authorization": {}},
     "applicationNamespaces": [{"name": "shop", "userPrefixes": ["shop-"], "topicPrefixes": ["shop-"]}],
     "autoscaling": {"mode": "Watermark", "minReplicas": 4, "maxReplicas": 12},
-    "failover": {"proof": {"cloudApi": "EC2"}, "release": {"taintNode": True}},
+    "failover": {"proof": {"cloudApi": "EC2"}},
     "disruption": {"drainTaints": ["karpenter.sh/disrupted"]},
     "monitoring": {"labels": {"release": "prometheus"}},
     "deletionPolicy": "Delete",

@@ -5,7 +5,6 @@ import yaml
 from charts.rendering import OPERATOR, Object, helm, objects, one, rights, run
 
 NO_CRDS = {"crds": {"install": False}}
-TAINTS = {"nodeTaints": {"enabled": True}}
 ATTENDED = {"unattendedFailover": {"enabled": False}}
 OWN_ROLES = {"rbac": {"create": False}}
 BOTH = ["nodes", "nodes/status"]
@@ -18,9 +17,6 @@ BOTH = ["nodes", "nodes/status"]
         ({}, ["nodes/status"], ["nodes/status"]),
         # Helm removes a null value, so the key is missing, as after `helm upgrade --reuse-values` from an older chart.
         ({"unattendedFailover": None, "watchNamespaces": ["a"]}, ["nodes/status"], ["nodes/status"]),
-        (TAINTS, BOTH, BOTH),
-        (TAINTS | ATTENDED, ["nodes"], BOTH),
-        (TAINTS | OWN_ROLES, [], BOTH),
         (ATTENDED, [], []),
         (OWN_ROLES, [], []),
         ({"rbac": {"clusterRole": False}, "watchNamespaces": ["a"]}, [], []),
@@ -42,7 +38,7 @@ def test_nodes_may_be_patched_only_behind_the_policy(values: Object, patched: li
         f'"system:serviceaccount:kafka:{one(found, "ServiceAccount")["metadata"]["name"]}"' in condition["expression"]
     )
     assert binding["spec"] == {"policyName": policy["metadata"]["name"], "validationActions": ["Deny"]}
-    assert ("volumesInUse" in str(policy["spec"]["validations"])) == (values != TAINTS | ATTENDED)
+    assert "volumesInUse" in str(policy["spec"]["validations"])
 
 
 def test_unattended_failover_reads_only_the_leases_of_nodes() -> None:

@@ -28,9 +28,7 @@ OWN_KINDS = ("CustomResourceDefinition", "PodMonitor", "PrometheusRule")
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(
-    "values", [{}, MONITORED | CONSOLE, {"nodeTaints": {"enabled": True}, "watchNamespaces": ["a", "b"]}]
-)
+@pytest.mark.parametrize("values", [{}, MONITORED | CONSOLE, {"watchNamespaces": ["a", "b"]}])
 def test_what_is_rendered_is_valid_for_the_api_server(values: Object) -> None:
     found = objects(OPERATOR, values)
     for each in found:
@@ -126,7 +124,6 @@ OTHER_VALUES: dict[str, Any] = {
     "rbac.create": False,
     "rbac.clusterRole": False,
     "unattendedFailover.enabled": False,
-    "nodeTaints.enabled": True,
     "serviceAccount.create": False,
     "serviceAccount.name": "other",
     "serviceAccount.annotations": {"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/kafka"},
@@ -205,10 +202,6 @@ def _merged(first: Any, second: Any) -> Any:
         ({"extraEnv": [{"name": "AUTOMQ_OPERATOR_PORT", "value": "1"}]}, "extraEnv"),
         ({"monitoring": {"podMonitor": {"enable": True}}}, "enable"),
         ({"rbac": {"clusterRole": False}}, "rbac.clusterRole=false needs watchNamespaces"),
-        (
-            {"rbac": {"clusterRole": False}, "watchNamespaces": ["a"], "nodeTaints": {"enabled": True}},
-            "nodeTaints.enabled needs rbac.clusterRole",
-        ),
     ],
 )
 def test_wrong_values_are_refused_by_name(values: Object, complaint: str) -> None:
@@ -445,7 +438,7 @@ def test_rbac_rules_match_exactly_the_calls_that_the_operator_makes() -> None:
 def test_an_upgrade_finds_what_the_chart_of_0_1_0_made() -> None:
     """Names and selectors must stay: a new name is a new object, and a Deployment's selector is immutable."""
     made = yaml.safe_load((GOLDEN / "operator-0.1.0.yaml").read_text())
-    found = objects(OPERATOR, MONITORED | {"nodeTaints": {"enabled": True}, "watchNamespaces": ["shop"]})
+    found = objects(OPERATOR, MONITORED | {"watchNamespaces": ["shop"]})
     assert [each for each in made if each not in [identity(one) for one in found]] == []
 
 

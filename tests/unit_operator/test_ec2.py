@@ -47,10 +47,8 @@ def test_a_machine_is_dead_when_it_is_stopped_or_terminated_and_not_before(cloud
     assert state(instance, volume) is MachineState.ALIVE
     cloud.stop_instances(InstanceIds=[instance])
     assert state(instance, volume) is MachineState.STOPPED
-    asyncio.run(Ec2().terminate(f"aws:///{ZONE}/{instance}", None))
+    cloud.terminate_instances(InstanceIds=[instance])
     assert state(instance, volume) is MachineState.STOPPED
-    found = cloud.describe_instances(InstanceIds=[instance])["Reservations"][0]["Instances"][0]
-    assert found["State"]["Name"] == "terminated"
 
 
 @pytest.mark.thorough

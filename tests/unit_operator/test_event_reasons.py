@@ -37,7 +37,7 @@ PUBLIC_NAMES = {
         {each.TYPE.name for each in get_args(Step)},
         """GrantRescue; ReleaseVolume; CreateAdopter; DeleteAdopter; ConfirmDrained; StartBroker; DrainBroker;
         UncordonBroker; StopBroker; RetireBroker; SetConfigs; RaiseFeatures; ScaleTo; ApplyObject; DeleteObject;
-        DeleteVolume; UntaintHost; LetGo; ForceDetach""",
+        DeleteVolume; LetGo; ForceDetach""",
     ),
     "errors": (
         {each.reason for base in ERRORS for each in (base, *base.__subclasses__())},
@@ -53,7 +53,7 @@ PUBLIC_NAMES = {
     "Normal Events": (
         {each for each in EventReason if each.severity is Severity.NORMAL},
         """BrokerResponsive; FailoverProgressing; FailoverWaiting; FailoverCompleted; BrokerFenced; ReleasingVolume;
-        AdopterCreated; AdopterDeleted; WALRecovered; TaintRemoved; StartingBroker; DrainingBroker; DrainWaiting;
+        AdopterCreated; AdopterDeleted; WALRecovered; StartingBroker; DrainingBroker; DrainWaiting;
         StoppingBroker; BrokerUncordoned; BrokerRetired; PodInitializing; RolloutWaiting; ConfigChanged;
         FeaturesUpgraded; Scaling; ScalingWaiting; ObjectApplied; ObjectDeleted; WaitingForResources;
         DeletingVolume; DeletionWaiting; FinalizerRemoved; BrokerPaused; ReconciliationPaused""",

@@ -2693,9 +2693,6 @@ spec:
                   maxConcurrent: 2
                   proof:
                     cloudApi: None
-                    terminateInstance: false
-                  release:
-                    taintNode: false
                 properties:
                   unattended:
                     type: boolean
@@ -2731,10 +2728,6 @@ spec:
                     description: How the operator confirms that an unresponsive node is dead.
                     default:
                       cloudApi: None
-                      terminateInstance: false
-                    x-kubernetes-validations:
-                    - message: failover.proof.terminateInstance needs cloudApi EC2
-                      rule: '!self.terminateInstance || self.cloudApi == ''EC2'''
                     properties:
                       cloudApi:
                         type: string
@@ -2750,24 +2743,6 @@ spec:
                         pattern: ^[a-z0-9-]+$
                         maxLength: 64
                         description: AWS region of the nodes. If unset, it is derived from their zone.
-                      terminateInstance:
-                        type: boolean
-                        description: If true, a stopped instance is terminated (ec2:TerminateInstances) before its volumes
-                          are detached, so that it cannot restart during the recovery.
-                        default: false
-                  release:
-                    type: object
-                    description: How a dead broker's volume is detached from its node.
-                    default:
-                      taintNode: false
-                    properties:
-                      taintNode:
-                        type: boolean
-                        description: If true, the operator taints the NotReady node out-of-service until no volume is attached
-                          to it. Kubernetes then releases its volumes within a second, and also evicts all other pods on it.
-                          This needs the permission to patch nodes. If false, the operator deletes the VolumeAttachment, which
-                          takes 13 to 60 s. Both need proof of death; an unattended failover never taints a node.
-                        default: false
               disruption:
                 type: object
                 description: How the operator reacts to nodes that are about to be removed.
@@ -6015,9 +5990,6 @@ spec:
                   maxConcurrent: 2
                   proof:
                     cloudApi: None
-                    terminateInstance: false
-                  release:
-                    taintNode: false
                 properties:
                   unattended:
                     type: boolean
@@ -6053,10 +6025,6 @@ spec:
                     description: How the operator confirms that an unresponsive node is dead.
                     default:
                       cloudApi: None
-                      terminateInstance: false
-                    x-kubernetes-validations:
-                    - message: failover.proof.terminateInstance needs cloudApi EC2
-                      rule: '!self.terminateInstance || self.cloudApi == ''EC2'''
                     properties:
                       cloudApi:
                         type: string
@@ -6072,24 +6040,6 @@ spec:
                         pattern: ^[a-z0-9-]+$
                         maxLength: 64
                         description: AWS region of the nodes. If unset, it is derived from their zone.
-                      terminateInstance:
-                        type: boolean
-                        description: If true, a stopped instance is terminated (ec2:TerminateInstances) before its volumes
-                          are detached, so that it cannot restart during the recovery.
-                        default: false
-                  release:
-                    type: object
-                    description: How a dead broker's volume is detached from its node.
-                    default:
-                      taintNode: false
-                    properties:
-                      taintNode:
-                        type: boolean
-                        description: If true, the operator taints the NotReady node out-of-service until no volume is attached
-                          to it. Kubernetes then releases its volumes within a second, and also evicts all other pods on it.
-                          This needs the permission to patch nodes. If false, the operator deletes the VolumeAttachment, which
-                          takes 13 to 60 s. Both need proof of death; an unattended failover never taints a node.
-                        default: false
               disruption:
                 type: object
                 description: How the operator reacts to nodes that are about to be removed.

@@ -98,7 +98,7 @@
   verbs: [get]
 - apiGroups: [""]
   resources: [nodes]
-  verbs: [get, list, watch{{ if .Values.nodeTaints.enabled }}, patch{{ end }}]
+  verbs: [get, list, watch]
 - apiGroups: [""]  # to retain a volume after its PVC is deleted, unless it is known to be empty
   resources: [persistentvolumes]
   verbs: [list, watch, patch]

@@ -4,12 +4,9 @@ share a file so that `helm template --show-only` never prints the permission to 
 */ -}}
 {{- $name := include "automq-operator.clusterName" . }}
 {{- $account := include "automq-operator.serviceAccount" . }}
-{{- $mayTaint := .Values.nodeTaints.enabled }}
-{{- $mayRelease := include "automq-operator.hasUnattendedFailover" . }}
 {{- /* With rbac.create=false, the user who installs the chart may have no cluster-wide permissions. */ -}}
-{{- $grantsRelease := and $mayRelease .Values.rbac.create }}
-{{- if or $mayTaint $grantsRelease }}
-# SAFETY: the chart renders this policy whenever it grants a permission to patch nodes or their status.
+{{- if and (include "automq-operator.hasUnattendedFailover" .) .Values.rbac.create }}
+# SAFETY: the chart renders this policy whenever it grants the permission to patch the status of nodes.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -23,13 +20,11 @@ spec:
       - apiGroups: [""]
         apiVersions: ["*"]
         operations: [UPDATE]
-        resources: [{{ if $mayTaint }}nodes, {{ end }}nodes/status]
+        resources: [nodes/status]
   matchConditions:
     - name: the-operators-account
       expression: request.userInfo.username == "system:serviceaccount:{{ .Release.Namespace }}:{{ $account }}"
   variables:
-    - name: isStatus
-      expression: request.?subResource.orValue('') == 'status'
     # The paths of all changed fields, such as status.conditions. dyn() turns a section into a map, so this includes
     # fields that later Kubernetes versions add. The API server itself writes managedFields and generation.
     - name: changed
@@ -41,49 +36,14 @@ spec:
         !(k in dyn(object.{{ $part }})) || dyn(object.{{ $part }})[k] != dyn(oldObject.{{ $part }})[k], '{{ $part }}.' + k)
         {{- end }}
         ).filter(path, !(path in ['metadata.managedFields', 'metadata.generation']))
-    {{- if $mayRelease }}
     - name: inUse
       expression: object.status.?volumesInUse.orValue([])
-    {{- end }}
-    {{- if $mayTaint }}
-    - name: key
-      expression: "'node.kubernetes.io/out-of-service'"
-    - name: before
-      expression: oldObject.spec.?taints.orValue([])
-    - name: after
-      expression: object.spec.?taints.orValue([])
-    - name: set
-      expression: variables.after.filter(t, t.key == variables.key && !(t in variables.before))
-    - name: removed
-      expression: variables.before.filter(t, t.key == variables.key && !(t in variables.after))
-    - name: isReady
-      expression: object.status.?conditions.orValue([]).exists(c, c.type == 'Ready' && c.status == 'True')
-    {{- end }}
   validations:
-    {{- if $mayRelease }}
     - expression: >-
-        !variables.isStatus || (variables.changed.all(path, path == 'status.volumesInUse')
-        && variables.inUse == oldObject.status.?volumesInUse.orValue([]).filter(v, v in variables.inUse))
+        variables.changed.all(path, path == 'status.volumesInUse')
+        && variables.inUse == oldObject.status.?volumesInUse.orValue([]).filter(v, v in variables.inUse)
       message: through nodes/status, the operator may only remove entries from status.volumesInUse
       reason: Forbidden
-    {{- else }}
-    - expression: "!variables.isStatus"
-      message: the operator may only change taints of nodes
-      reason: Forbidden
-    {{- end }}
-    {{- if $mayTaint }}
-    - expression: variables.isStatus || variables.changed.all(path, path == 'spec.taints')
-      message: the operator may change nothing of a node but its taints
-    - expression: >-
-        variables.after.filter(t, t.key != variables.key) == variables.before.filter(t, t.key != variables.key)
-      message: the operator may set and remove no taint but node.kubernetes.io/out-of-service
-    - expression: variables.set.all(t, t.?value.orValue('') == 'automq-operator' && t.effect == 'NoExecute')
-      message: the operator's taint has the value automq-operator and the effect NoExecute
-    - expression: variables.removed.all(t, t.?value.orValue('') == 'automq-operator')
-      message: the operator may remove only the taint that it set
-    - expression: variables.set.size() == 0 || !variables.isReady
-      message: the operator may not take a node out of service that is ready
-    {{- end }}
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -93,8 +53,6 @@ metadata:
 spec:
   policyName: {{ $name }}-node-taints
   validationActions: [Deny]
-{{- end }}
-{{- if $grantsRelease }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

@@ -4,9 +4,6 @@
 {{- if and (not .Values.rbac.clusterRole) (empty .Values.watchNamespaces) }}
 {{- fail "rbac.clusterRole=false needs watchNamespaces: watching all namespaces requires a ClusterRole" }}
 {{- end }}
-{{- if and .Values.nodeTaints.enabled (not .Values.rbac.clusterRole) }}
-{{- fail "nodeTaints.enabled needs rbac.clusterRole: nodes are cluster-scoped" }}
-{{- end }}
 {{- if and .Values.applicationNamespaces (empty .Values.watchNamespaces) }}
 {{- fail "applicationNamespaces needs watchNamespaces: without it the operator watches all namespaces already" }}
 {{- end }}

@@ -7,7 +7,7 @@ from typing import Final
 from automq_broker.contract import pod_volume
 
 from automq_operator import kube, names
-from automq_operator.act import certificates, pods
+from automq_operator.act import certificates
 from automq_operator.act.context import StepContext
 from automq_operator.kube import KINDS, ConflictError, ForbiddenError, InvalidError, KubeApi, NotFoundError, Object
 from automq_operator.loop import StepFailedError
@@ -354,10 +354,9 @@ async def _initialize_resource(context: StepContext) -> None:
 async def remove_finalizers(context: StepContext) -> None:
     """Remove the operator's finalizers, so that Kubernetes deletes the resource and the objects that it owns.
 
-    ORDER: node taints and pod finalizers are removed first, because no later reconcile would handle them.
+    ORDER: Secrets and pod finalizers come first, because no later reconcile would handle them.
     """
     if names.FINALIZER in context.snapshot.resource["metadata"].get("finalizers", []):
-        await pods.untaint_all(context)
         await certificates.apply_ca_deletion_policy(context)
         await certificates.leave_internal_secret(context)
     await free_pods(context.api, context.cluster.namespace, context.snapshot.left)

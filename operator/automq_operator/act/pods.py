@@ -3,33 +3,28 @@
 The recovery pods are called adopters. Destructive steps verify the proof of death again before they act.
 """
 
-import logging
 from contextlib import suppress
 from typing import Final
 
 from automq_operator import kube, names
 from automq_operator.act import silent_hosts
 from automq_operator.act.context import StepContext
-from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, NotFoundError, Object, UnavailableError
+from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, NotFoundError, Object
 from automq_operator.loop import StepFailedError
 from automq_operator.manifests.adopter import adopter
 from automq_operator.manifests.pods import volumes
 from automq_operator.observe.api.events import explained
 from automq_operator.observe.drift import missing_settings
 from automq_operator.observe.fields import is_ready, node_name
-from automq_operator.observe.nodes.cloud_instances import ProviderError
-from automq_operator.observe.nodes.nodes import is_own_taint
 from automq_operator.observe.pods import brokers as seen_pods
 from automq_operator.steps import (
     CreateAdopter,
     DeleteAdopter,
     GrantRescue,
     ReleaseVolume,
-    UntaintHost,
 )
 from automq_operator.world import PROOFS_ABOUT_HOSTS, InstanceState, Proof, Status
 
-_LOG: Final = logging.getLogger("automq_operator")
 _SILENT_GRACE_S: Final = 1
 """The grace period of a silent broker's pod. It cannot shut down cleanly, because its epoch is revoked."""
 
@@ -158,88 +153,15 @@ async def release_volume(step: ReleaseVolume, context: StepContext) -> None:
 
 
 async def take_from_dead_host(kind: kube.Kind, obj: Object, proof: Proof, context: StepContext) -> None:
-    """Force-delete a pod or delete a VolumeAttachment. The taint only saves time: a failure to set it is just reported."""
+    """Force-delete a pod or delete a VolumeAttachment. SAFETY: the node is read again, and must still not be Ready."""
     if proof is Proof.LEASE_STALE:
         await (silent_hosts.remove_pod if kind is kube.POD else silent_hosts.detach)(obj, context)
         return
-    node = await _confirm_dead(node_name(obj), proof, context)
-    if kind is kube.ATTACHMENT and context.world.is_unattended and node is not None:
-        await silent_hosts.mark_unused(obj, context)
-    refusal = None
-    if context.cluster.spec.failover.release.taint_node and node is not None:
-        try:
-            await _taint(node, context)
-        except (ForbiddenError, InvalidError, UnavailableError) as error:
-            refusal = error
-            await _confirm_dead(node_name(obj), proof, context)  # SAFETY: a webhook may have taken many seconds
-    metadata, grace_s = obj["metadata"], 0 if kind is kube.POD else None
-    await context.api.delete(kind, metadata.get("namespace", ""), metadata["name"], metadata["uid"], grace_s)
-    if refusal is not None:
-        raise StepFailedError(f"the node cannot be tainted, so the release takes longer: {refusal}")
-
-
-async def _confirm_dead(host: str, proof: Proof, context: StepContext) -> Object | None:
-    """Check that the node is still not Ready (SAFETY), terminate its instance if the spec asks for that, and return the
-    Node.
-    """
-    failover = context.cluster.spec.failover
-    nodes = await _nodes(host, context)
-    node = (nodes or {}).get(host)
+    host = node_name(obj)
+    node = (await _nodes(host, context) or {}).get(host)
     if is_ready(node):
         raise StepFailedError(f"node {host} is ready again")
-    machine = dict(context.world.memory.machines).get(host) or str((node or {}).get("spec", {}).get("providerID") or "")
-    is_provider_sure = proof in (Proof.MACHINE_STOPPED, Proof.NODE_GONE)
-    if failover.proof.terminate_instance and is_provider_sure and context.provider is not None:
-        try:
-            await context.provider.terminate(machine, failover.proof.region)
-        except ProviderError as error:
-            raise StepFailedError(f"the instance of node {host} cannot be terminated: {error}") from error
-    return node
-
-
-async def _taint(node: Object, context: StepContext) -> None:
-    taints = node["spec"].get("taints") or []
-    if any(each["key"] == names.OUT_OF_SERVICE for each in taints):
-        return
-    own = {"key": names.OUT_OF_SERVICE, "value": names.OWN_TAINT, "effect": "NoExecute"}
-    await _write_taints(node, [*taints, own], context)
-
-
-async def untaint_host(step: UntaintHost, context: StepContext) -> None:
-    """Remove the out-of-service taint that the operator set, and no other taint."""
-    await _untaint(await context.api.get(kube.NODE, "", step.host), context)
-
-
-async def untaint_all(context: StepContext) -> None:
-    """Remove the operator's taint from all nodes before a cluster is deleted, since it may be the last cluster.
-
-    Another cluster that is still releasing a volume sets the taint again. Nodes are listed directly, because a taint
-    may be very recent. A refusal is permanent and must not block the deletion. A webhook that is down is retried until
-    the deletion is overdue.
-    """
-    with suppress(ForbiddenError):
-        for node in await context.api.list_all(kube.NODE):
-            try:
-                with suppress(NotFoundError):
-                    await _untaint(node, context)
-            except (ForbiddenError, InvalidError, UnavailableError) as error:
-                if isinstance(error, UnavailableError) and not context.snapshot.is_end_overdue:
-                    raise
-                _LOG.warning("node %s keeps the taint %s: %s", node["metadata"]["name"], names.OUT_OF_SERVICE, error)
-
-
-async def _untaint(node: Object, context: StepContext) -> None:
-    taints = node["spec"].get("taints") or []
-    left = [each for each in taints if not is_own_taint(each)]
-    if left != taints:
-        await _write_taints(node, left, context)
-
-
-async def _write_taints(node: Object, taints: list[Object], context: StepContext) -> None:
-    metadata = node["metadata"]
-    tests = [
-        {"op": "test", "path": "/metadata/uid", "value": metadata["uid"]},
-        {"op": "test", "path": "/metadata/resourceVersion", "value": metadata["resourceVersion"]},
-    ]
-    change = {"op": "add", "path": "/spec/taints", "value": taints}
-    await context.api.patch(kube.NODE, "", metadata["name"], [*tests, change])
+    if kind is kube.ATTACHMENT and context.world.is_unattended and node is not None:
+        await silent_hosts.mark_unused(obj, context)
+    metadata, grace_s = obj["metadata"], 0 if kind is kube.POD else None
+    await context.api.delete(kind, metadata.get("namespace", ""), metadata["name"], metadata["uid"], grace_s)

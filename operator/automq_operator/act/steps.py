@@ -38,7 +38,6 @@ from automq_operator.steps import (
     Step,
     StopBroker,
     UncordonBroker,
-    UntaintHost,
 )
 
 
@@ -64,8 +63,6 @@ async def _carry_out(step: Step, context: StepContext) -> None:
             await silent_hosts.force_detach(step, context)
         case StartBroker() | StopBroker():
             await brokers.carry_out(step, context)
-        case UntaintHost():
-            await pods.untaint_host(step, context)
         case ScaleTo():
             # The desired count was persisted before this step, and the next reconcile applies it.
             before = len(context.world.slots)

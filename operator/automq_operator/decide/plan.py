@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from automq_operator.decide.elapsed import elapsed
-from automq_operator.decide.failover.hosts import plan_hosts, with_machines
+from automq_operator.decide.failover.hosts import with_machines
 from automq_operator.decide.failover.planner import plan_failover
 from automq_operator.decide.failover.scaled_away import plan_departed
 from automq_operator.decide.failover.zone_outage import as_deferral, zone_outages
@@ -55,10 +55,10 @@ def _plan(world: World, now: float, policy: Policy) -> Plan:
         return Plan(
             deferrals=(Deferral(subject="cluster", gate=Gate.HELD, reason=world.pause_reason),), memory=world.memory
         )
-    objects, hosts = plan_objects(world), plan_hosts(world)
+    objects = plan_objects(world)
     if world.is_deleting:
         end = plan_end(world, is_deleting_volumes=policy.ends_with_volumes)
-        return merge((objects, hosts, end), end.memory)
+        return merge((objects, end), end.memory)
     failover = plan_failover(world, now, policy.failover, policy.paused)
     failover = replace(failover, memory=with_postponed_revision(world, failover.memory, policy.rollout.windows, now))
     if policy.failover.remembers_machines or world.is_unattended:
@@ -66,7 +66,7 @@ def _plan(world: World, now: float, policy: Policy) -> Plan:
     overdue = _overdue(world, failover.memory, now)
     busy = _why_busy(world, failover, overdue)
     if not world.is_metadata_known:
-        return merge((objects, failover, hosts), failover.memory)
+        return merge((objects, failover), failover.memory)
     drain = plan_drain(world, failover.memory, busy, policy.paused)
     busy = busy or why_draining(world, drain.memory, policy.paused)
     rollout = plan_rollout(world, drain.memory, now, policy, busy)
@@ -78,7 +78,7 @@ def _plan(world: World, now: float, policy: Policy) -> Plan:
     # SAFETY: raised feature levels prevent a downgrade, and the new release may be why a broker does not start.
     features = Plan() if overdue else plan_features(world, busy)
     retire = plan_retire(world) if policy.retires_volumes else Plan()
-    plans = objects, failover, hosts, configs, drain, rollout, scale, second_scale, departed, features, retire
+    plans = objects, failover, configs, drain, rollout, scale, second_scale, departed, features, retire
     planned = merge((*plans, plan_topic_policies(world), plan_holds(world)), configs.memory)
     return replace(planned, paused=policy.paused)
 

@@ -11,7 +11,7 @@ from automq_operator import names
 from automq_operator.manifests.storage import data_uri, further_uri
 from automq_operator.names import Pool
 from automq_operator.quantity import parse, size_bytes
-from automq_operator.spec import GROUP, KIND, VERSION, AutoMQClusterSpec, Relay
+from automq_operator.spec import GROUP, KIND, VERSION, AutoMQClusterSpec, Listener, Relay
 
 Manifest = dict[str, Any]
 

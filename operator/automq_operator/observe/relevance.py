@@ -21,7 +21,7 @@ class UsedObjects:
     def note(self, snapshot: Snapshot) -> None:
         """Update from a snapshot.
 
-        Out-of-service nodes concern every cluster: each removes the operator's taint and reports others.
+        Out-of-service nodes concern every cluster, because each reports those that are Ready again.
         """
         tainted = {each["metadata"]["name"] for each in snapshot.nodes or () if _is_tainted(each)}
         self._hosts = hosts_in_use(snapshot) | tainted

@@ -370,9 +370,7 @@ def _claimed(snapshot: Snapshot, cluster: Cluster, ghosts: Mapping[str, str]) ->
 
 def _hosts(snapshot: Snapshot, cluster: Cluster, volumes: tuple[Volume, ...], used: frozenset[str]) -> tuple[Host, ...]:
     """Return the hosts. Their zones are cleared if no volume is restricted to a zone."""
-    attached = {each["spec"]["nodeName"] for each in snapshot.attachments or ()}
     found = hosts(snapshot.nodes, snapshot.pods, frozenset(cluster.spec.disruption.drain_taints), used)
-    found = tuple(replace(each, has_attachments=each.name in attached) for each in found)
     if any(each.zones for each in volumes):
         return found
     return tuple(replace(each, zone="") for each in found)

@@ -13,7 +13,7 @@ from automq_operator.spec.base import REPLICAS_MAX, FreeForm
 from automq_operator.spec.brokers import Brokers, Template
 from automq_operator.spec.cluster import AutoMQClusterSpec
 from automq_operator.spec.disruption import Disruption, MaintenanceWindow
-from automq_operator.spec.failover import Failover, FailoverProof, FailoverRelease
+from automq_operator.spec.failover import Failover, FailoverProof
 from automq_operator.spec.link import AutoMQLinkSpec
 from automq_operator.spec.listeners import Advertised, Listener
 from automq_operator.spec.relay import ClientZones, Relay
@@ -55,7 +55,6 @@ __all__ = [
     "Disruption",
     "Failover",
     "FailoverProof",
-    "FailoverRelease",
     "FreeForm",
     "Gcs",
     "GeneratedAuthority",

@@ -4,7 +4,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from automq_operator.spec.base import Part, with_rules
+from automq_operator.spec.base import Part
 
 
 class FailoverProof(Part):
@@ -18,26 +18,6 @@ class FailoverProof(Part):
     """
     region: Annotated[str, Field(pattern=r"^[a-z0-9-]+$", max_length=64)] | None = None
     """AWS region of the nodes. If unset, it is derived from their zone."""
-    terminate_instance: bool = False
-    """If true, a stopped instance is terminated (ec2:TerminateInstances) before its volumes are detached, so that it cannot
-    restart during the recovery.
-    """
-
-    model_config = with_rules(
-        ("!self.terminateInstance || self.cloudApi == 'EC2'", "failover.proof.terminateInstance needs cloudApi EC2"),
-    )
-
-
-class FailoverRelease(Part):
-    """How the operator detaches a dead broker's WAL volume from its node, so that the WAL can be recovered elsewhere."""
-
-    taint_node: bool = False
-    """If true, the operator taints the NotReady node out-of-service until no volume is attached to it. Kubernetes then
-    releases its volumes within a second, and also evicts all other pods on it. This needs the permission to patch nodes.
-
-    If false, the operator deletes the VolumeAttachment, which takes 13 to 60 s. Both need proof of death; an unattended
-    failover never taints a node.
-    """
 
 
 class Failover(Part):
@@ -64,5 +44,3 @@ class Failover(Part):
     """Maximum number of WALs that are recovered at the same time. At most one runs per zone."""
     proof: FailoverProof = FailoverProof()
     """How the operator confirms that an unresponsive node is dead."""
-    release: FailoverRelease = FailoverRelease()
-    """How a dead broker's volume is detached from its node."""

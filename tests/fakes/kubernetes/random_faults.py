@@ -9,7 +9,6 @@ from typing import Any
 from automq_operator import names
 from automq_operator.kube import InvalidError, KubeError, Object
 from automq_operator.manifests.zones import bases, wanted_node_ids
-from automq_operator.observe.nodes.nodes import is_own_taint
 from automq_operator.observe.pods import brokers as pods
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from fakes.kubernetes.restarts import RestartChecker
@@ -47,7 +46,7 @@ class RandomFaults:
         elif self.chance.random() < 0.3:
             spec["wal"] = {"retain": {"whenScaled": "Retain"}}
         if self.chance.random() < 0.5:
-            spec["failover"] = {"restartGraceSeconds": 10, "proof": {"cloudApi": "EC2"}, "release": {"taintNode": True}}
+            spec["failover"] = {"restartGraceSeconds": 10, "proof": {"cloudApi": "EC2"}}
         if self.seed % 3 == 0:
             spec["failover"] = spec.get("failover", {}) | {"unattended": False}
         self.world.controllers.not_ready_after_s = 50.0 * (self.seed % 2)
@@ -356,7 +355,7 @@ class RandomFaults:
         """
         controllers = self.world.controllers
         taints = controllers.node(name)["spec"].get("taints", ())
-        is_declared = any(each["key"] == names.OUT_OF_SERVICE and not is_own_taint(each) for each in taints)
+        is_declared = any(each["key"] == names.OUT_OF_SERVICE for each in taints)
         if name in controllers.dead:
             return not is_declared and self.world.resource["spec"]["failover"]["proof"].get("cloudApi") != "EC2"
         return is_declared or name in controllers.frozen
@@ -366,8 +365,7 @@ class RandomFaults:
         if name in controllers.dead | controllers.frozen:
             controllers.boot_node(name)
         controllers.full.discard(name)
-        spec = controllers.node(name)["spec"]
-        spec["taints"] = [each for each in spec.get("taints", ()) if is_own_taint(each)]
+        controllers.node(name)["spec"]["taints"] = []
 
     def lift_awaited_cordon(self) -> None:
         """Lift a manual cordon in the only wait that needs an administrator, and check that the status names the cordons.

@@ -129,7 +129,6 @@ class KubeWorld:
     traffic: float = 0.0
     """Bytes per second of every broker that has partitions, in and out."""
     is_provider_up: bool = True
-    may_terminate: bool = True
     may_detach: bool = True
     unheard: set[str] = field(default_factory=set)
     """Uids of pods whose broker sends no heartbeats."""
@@ -145,7 +144,6 @@ class KubeWorld:
     """Requests about topics."""
     configured: list[str] = field(default_factory=list)
     """Requested changes of `configs`."""
-    terminated: list[str] = field(default_factory=list)
     forgotten: dict[int, Node] = field(default_factory=dict)
     """The unregistered brokers, as they were last."""
     logins: dict[int, admin.ServiceAccountLogin] = field(default_factory=dict)
@@ -207,15 +205,6 @@ class KubeWorld:
         self.asked.append(machine)
         name = f"n{machine.rpartition('/i-')[2]}"
         return MachineState.STOPPED if name in self.controllers.dead else MachineState.ALIVE
-
-    async def terminate(self, machine: str, region: str | None) -> None:
-        """Terminate the machine as a cloud provider."""
-        if not self.may_terminate:
-            raise ProviderError("OperationNotPermitted")
-        name = f"n{machine.rpartition('/i-')[2]}"
-        if name not in self.controllers.dead:
-            self.harmed.append(f"termination of {name}, which lives")
-        self.terminated.append(name)
 
     async def force_detach(self, machine: str, region: str | None, volume: str) -> None:
         """Detach the volume from the machine as a cloud provider."""

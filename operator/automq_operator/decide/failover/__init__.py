@@ -2,8 +2,8 @@
 
 `planner.TABLE` lists the stages. `broker_state` gathers the facts about one broker and `pass_state` the limits across
 brokers. The actions are in `takeover` (recover the WAL elsewhere), `start_broker` (start the broker on its own volume),
-`stalled_brokers`, `init_containers` and `adopter_fallback`. `progress` records the stages, `hosts` removes the operator's
-taints, and `scaled_away` handles brokers that died and were then scaled away. `silence` times the brokers whose WAL
+`stalled_brokers`, `init_containers` and `adopter_fallback`. `progress` records the stages, `hosts` the nodes' cloud
+instances, and `scaled_away` handles brokers that died and were then scaled away. `silence` times the brokers whose WAL
 needs no proof of death, `detach` forces a detach that hangs, and `zone_outage` reports an unreachable zone.
 
 A takeover has two triggers: a proof of death, or silence if the WAL is in a bucket or on an exclusive volume.

@@ -34,16 +34,13 @@ class ProviderError(Exception):
 
 
 class Provider(Protocol):
-    """The interface to a cloud provider for checking and terminating an unresponsive node's VM, and detaching its volume.
+    """The interface to a cloud provider for checking an unresponsive node's VM, and detaching its volume.
 
     Its methods raise ProviderError.
     """
 
     async def state(self, machine: str, region: str | None, volume: str) -> MachineState:
         """Return the instance's state. `machine` is a node's providerID, and `volume` is the WAL volume's handle."""
-
-    async def terminate(self, machine: str, region: str | None) -> None:
-        """Terminate the instance. An instance that is already terminated is no error."""
 
     async def force_detach(self, machine: str, region: str | None, volume: str) -> None:
         """Detach the volume from this instance, even if it is in use. A volume that is not attached there is no error."""

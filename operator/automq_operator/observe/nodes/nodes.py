@@ -21,19 +21,19 @@ def hosts(
     drain_taints: frozenset[str],
     used: frozenset[str] = frozenset(),
 ) -> tuple[Host, ...]:
-    """Return the nodes that the cluster uses, that are shutting down, or that the operator has tainted.
+    """Return the nodes that the cluster uses, and those that are shutting down.
 
     Without permission to list nodes, return the pods' nodes as ready, so that nothing counts as proof of death.
     """
     if nodes is None:
         seen = {node_name(pod): pod["metadata"]["labels"].get(names.ZONE_LABEL, "") for pod in pods if node_name(pod)}
         return tuple(Host(name=name, zone=zone) for name, zone in sorted(seen.items()))
-    found = [_host(each, drain_taints, used) for each in nodes if each["metadata"]["name"] in used or _is_marked(each)]
-    return tuple(sorted((each for each in found if each.is_in_use or each.is_leaving or each.is_tainted), key=_name))
+    found = [_host(each, drain_taints) for each in nodes if each["metadata"]["name"] in used or _is_marked(each)]
+    return tuple(sorted((each for each in found if each.name in used or each.is_leaving), key=_name))
 
 
 def returned_hosts(nodes: list[Object] | None) -> tuple[str, ...]:
-    """Names of the Ready nodes that have an out-of-service taint which the operator did not set, and so does not remove."""
+    """Names of the Ready nodes that still have an out-of-service taint."""
     found = (
         each for each in filter(_is_marked, nodes or ()) if proof_of(each) is Proof.OUT_OF_SERVICE and is_ready(each)
     )
@@ -60,7 +60,7 @@ def _name(host: Host) -> str:
     return host.name
 
 
-def _host(node: Object, drain_taints: frozenset[str], used: frozenset[str]) -> Host:
+def _host(node: Object, drain_taints: frozenset[str]) -> Host:
     metadata, taints = node["metadata"], node.get("spec", {}).get("taints") or ()
     return Host(
         name=metadata["name"],
@@ -68,8 +68,6 @@ def _host(node: Object, drain_taints: frozenset[str], used: frozenset[str]) -> H
         is_ready=condition(node, "Ready").get("status") == "True",
         is_leaving="deletionTimestamp" in metadata or any(taint["key"] in drain_taints for taint in taints),
         machine=str(node.get("spec", {}).get("providerID") or ""),
-        is_tainted=any(map(is_own_taint, taints)),
-        is_in_use=metadata["name"] in used,
     )
 
 
@@ -85,15 +83,9 @@ def matters(obj: Object) -> tuple[object, ...]:
 def proof_of(node: Object | None, name: str = "", proofs: Mapping[str, Proof] = NO_PROOFS) -> Proof | None:
     """Return the proof that a node is dead: an out-of-service taint, or its entry in `proofs`.
 
-    SAFETY: the operator's own taint is no proof, or its first mistake would confirm itself. Nor is the taint of a node
-    that Kubernetes still reports as Ready.
+    SAFETY: the taint is no proof on a node whose Ready condition is only out of date.
     """
     taints = node.get("spec", {}).get("taints") or () if node is not None and not only_looks_ready(node) else ()
-    if any(each["key"] == names.OUT_OF_SERVICE and not is_own_taint(each) for each in taints):
+    if any(each["key"] == names.OUT_OF_SERVICE for each in taints):
         return Proof.OUT_OF_SERVICE
     return proofs.get(name)
-
-
-def is_own_taint(taint: Object) -> bool:
-    """Whether the operator set this taint."""
-    return bool(taint["key"] == names.OUT_OF_SERVICE and taint.get("value") == names.OWN_TAINT)

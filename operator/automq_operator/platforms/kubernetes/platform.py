@@ -67,7 +67,6 @@ from automq_operator.steps import (
     GrantRescue,
     Step,
     StepFailure,
-    UntaintHost,
 )
 from automq_operator.world import Load, Status, World
 
@@ -474,7 +473,7 @@ class KubernetesPlatform:
             raise StepFailedError("waiting until the status can be written")
         # No reconcile follows the one that removes the cluster's finalizer.
         is_last_chance = isinstance(step, DeleteVolume) and self._known().world.is_deleting
-        if is_last_chance or not isinstance(step, ApplyObject | DeleteObject | DeleteVolume | UntaintHost):
+        if is_last_chance or not isinstance(step, ApplyObject | DeleteObject | DeleteVolume):
             await carry_out(step, self._known())
             if isinstance(step, GrantRescue):
                 self._revoked.add(step.key.node_id)

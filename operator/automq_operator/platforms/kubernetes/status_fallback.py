@@ -20,7 +20,6 @@ from automq_operator.steps import (
     ReleaseVolume,
     StartBroker,
     Step,
-    UntaintHost,
 )
 
 _OF_RECOVERIES: Final = (
@@ -56,4 +55,4 @@ def needs_record(step: Step) -> bool:
     Only the step's type counts, because not every failover has a Recovery; that of a removed broker has none. Applies
     may run: objects follow from the stored state, and an adopter may need one.
     """
-    return not isinstance(step, (*_OF_RECOVERIES, UntaintHost, ApplyObject))
+    return not isinstance(step, (*_OF_RECOVERIES, ApplyObject))

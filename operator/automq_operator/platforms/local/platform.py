@@ -47,7 +47,6 @@ from automq_operator.steps import (
     Step,
     StopBroker,
     UncordonBroker,
-    UntaintHost,
 )
 from automq_operator.world import Broker, Host, Instance, InstanceState, Load, Slot, Status, Volume, World
 
@@ -282,7 +281,6 @@ class LocalPlatform:
                 | DeleteObject()
                 | DeleteVolume()
                 | ForgetBroker()
-                | UntaintHost()
                 | LetGo()
             ):
                 raise StepFailedError("a local cluster is configured only by the options of automq up")

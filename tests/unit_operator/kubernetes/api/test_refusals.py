@@ -9,10 +9,7 @@ from fakes.kubernetes.world import S3, KubeWorld
 from fakes.virtual_time import run_virtual
 from unit_operator.kubernetes.cluster import support as deletion
 from unit_operator.kubernetes.failover.support import (
-    EC2,
-    detaching,
     node_of,
-    own_taints,
     running_with_ec2,
     until_recovered,
 )
@@ -31,42 +28,6 @@ def refuse(world: KubeWorld, verb: str, kind: kube.Kind, error: KubeError) -> No
         world._watch(asked, what, name)
 
     world.api.before_write = admit
-
-
-@pytest.mark.sampled(1)
-@pytest.mark.parametrize("error", [WEBHOOK_DOWN, DENIED])
-def test_takeover_proceeds_without_a_taint_that_admission_refuses(error: KubeError) -> None:
-    world, reconciler = running_with_ec2(release={"taintNode": True})
-    refuse(world, "patch", kube.NODE, error)
-    world.controllers.kill_node(node_of(world, 1))
-    until_recovered(world, reconciler, 25)
-    assert world.harmed == []
-
-
-def test_nothing_is_forced_on_a_node_that_returned_while_a_webhook_delayed_the_taint() -> None:
-    world, reconciler = running_with_ec2(release={"taintNode": True})
-
-    def time_out(_: str, kind: kube.Kind, name: str) -> None:
-        if kind is kube.NODE:
-            world.controllers.boot_node(name)
-            raise WEBHOOK_DOWN
-
-    world.api.before_write = time_out
-    world.controllers.kill_node(node_of(world, 1))
-    until_recovered(world, reconciler, 25)
-    assert ("delete", "Pod", "orders-broker-1") not in world.api.writes
-
-
-def test_deletion_gives_up_on_a_taint_that_cannot_be_removed() -> None:
-    world, reconciler, _ = detaching()
-    refuse(world, "patch", kube.NODE, WEBHOOK_DOWN)
-    world.controllers.detach_s = 0.0
-    world.api.remove(world.resource)
-    world.run(reconciler, 8)
-    assert not deletion.is_gone(world)
-    world.run(reconciler, 3, seconds=60.0)
-    assert deletion.is_gone(world)
-    assert own_taints(world)
 
 
 def test_deletion_without_pod_finalizers_keeps_volumes_of_unobserved_shutdowns() -> None:
@@ -107,12 +68,12 @@ def test_no_adopter_takes_a_volume_without_its_settings() -> None:
 
 
 def test_blocked_recovery_names_the_refusal() -> None:
-    world, reconciler = running_with_ec2(proof=EC2 | {"terminateInstance": True})
-    world.may_terminate = False
+    world, reconciler = running_with_ec2()
+    refuse(world, "delete", kube.ATTACHMENT, DENIED)
     world.controllers.kill_node(node_of(world, 1))
-    world.run(reconciler, 6, seconds=5.0)
-    assert "OperationNotPermitted" in world.condition("Degraded")["message"]
-    world.change(failover={"proof": EC2})
+    world.run(reconciler, 8, seconds=5.0)
+    assert str(DENIED) in world.condition("Degraded")["message"]
+    world.api.before_write = None
     until_recovered(world, reconciler)
 
 

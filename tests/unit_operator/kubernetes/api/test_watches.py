@@ -357,9 +357,9 @@ def test_only_objects_that_a_cluster_uses_wake_it(kind: Kind) -> None:
     assert (wakes(world, kind, own), wakes(world, kind, other)) == (True, False)
 
 
-def test_node_with_the_operators_taint_wakes_the_cluster() -> None:
+def test_node_that_is_out_of_service_wakes_the_cluster() -> None:
     world = running()
     world.controllers.kill_node("n4")
     node = world.controllers.node("n4")
-    node["spec"]["taints"] = [{"key": names.OUT_OF_SERVICE, "value": names.OWN_TAINT, "effect": "NoExecute"}]
+    node["spec"]["taints"] = [{"key": names.OUT_OF_SERVICE, "value": "nodeshutdown", "effect": "NoExecute"}]
     assert wakes(world, kube.NODE, node)

@@ -13,7 +13,7 @@ from fakes.kubernetes.webhook import FakeWebhookApi, Webhook
 from fakes.kubernetes.world import KubeWorld
 from fakes.virtual_time import run_virtual
 from unit_operator.entities.support import Topics, Users, fail, with_two_users
-from unit_operator.kubernetes.failover.support import EC2, is_recovered, node_of, own_taints
+from unit_operator.kubernetes.failover.support import EC2, is_recovered, node_of
 
 
 def hanging(calls: str) -> Webhook:
@@ -162,13 +162,11 @@ def test_a_broker_whose_scale_in_waits_for_the_status_is_taken_over() -> None:
 @pytest.mark.parametrize("turns", range(3, 7))
 def test_next_operator_finishes_a_takeover_that_the_status_does_not_record(turns: int) -> None:
     world, reconciler = running()
-    world.change(
-        brokers={"config": {"log.retention.ms": "1000"}}, failover={"proof": EC2, "release": {"taintNode": True}}
-    )
+    world.change(brokers={"config": {"log.retention.ms": "1000"}}, failover={"proof": EC2})
     world.controllers.kill_node(node_of(world, 1))
     refused(world, reconciler, turns)
     refused(world, world.operator(), 14)
-    assert (is_recovered(world), own_taints(world), world.harmed) == (True, [], [])
+    assert (is_recovered(world), world.harmed) == (True, [])
 
 
 def test_pvcs_without_a_volume_are_eventually_deleted_with_their_cluster() -> None:

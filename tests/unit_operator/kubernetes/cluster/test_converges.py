@@ -9,7 +9,6 @@ from collections.abc import Callable
 import pytest
 from automq_operator import names
 from automq_operator.kube import Object
-from automq_operator.observe.nodes.nodes import is_own_taint
 from automq_operator.observe.pods import brokers as pods
 from fakes.kubernetes.random_faults import RandomFaults
 from unit_operator.kubernetes.api.support import refuse_adopters
@@ -98,8 +97,6 @@ def end(story: RandomFaults) -> None:
         story.world.run(story.reconciler, 1, seconds=0.0)
         story.world.pass_time(5.0)
         if not story.world.api.of("AutoMQCluster") and not story.world.api.of("Pod"):
-            taints = [each for node in story.world.api.of("Node") for each in node["spec"].get("taints", ())]
-            assert not any(map(is_own_taint, taints)), story.history
             return
     raise AssertionError("\n".join((*story.history, f"it does not end: {story.world.status['blocked']}")))
 

@@ -219,12 +219,9 @@ def test_no_ordinal_is_added_for_an_unresponsive_broker_that_never_had_one(wal: 
     assert len(world.api.of("Pod")) == 3
 
 
-@pytest.mark.sampled(2)
-@pytest.mark.parametrize(("is_tainting", "reconciles_before"), [(False, 0), (True, 0), (True, 5)])
-def test_deletion_with_a_stopped_machine_keeps_its_wal_and_leaves_no_taint(
-    is_tainting: bool, reconciles_before: int
-) -> None:
-    failover = {"proof": {"cloudApi": "EC2"}, "release": {"taintNode": is_tainting}}
+@pytest.mark.parametrize("reconciles_before", [0, 5])
+def test_deletion_with_a_stopped_machine_keeps_its_wal(reconciles_before: int) -> None:
+    failover = {"proof": {"cloudApi": "EC2"}}
     world, reconciler = running(failover=failover, deletionPolicy="Delete")
     lost = world.pod(0)["spec"]["nodeName"]
     world.controllers.kill_node(lost)
@@ -232,7 +229,6 @@ def test_deletion_with_a_stopped_machine_keeps_its_wal_and_leaves_no_taint(
     world.api.remove(world.resource)
     until_gone(world, reconciler)
     assert [each["metadata"]["name"] for each in world.api.of("PersistentVolumeClaim")] == ["wal-orders-broker-0"]
-    assert not world.controllers.node(lost)["spec"].get("taints")
 
 
 def test_unresponsive_machine_keeps_its_pod_during_deletion() -> None:

@@ -2,7 +2,6 @@
 
 import math
 
-from automq_operator import names
 from automq_operator.platforms.kubernetes.reconciler import Reconciler
 from fakes.kubernetes.reused import reused
 from fakes.kubernetes.world import KubeWorld
@@ -56,19 +55,12 @@ def running_with_ec2(**failover: object) -> tuple[KubeWorld, Reconciler]:
     return world, reconciler
 
 
-def own_taints(world: KubeWorld) -> list[str]:
-    nodes = world.api.of("Node")
-    taints = [each for node in nodes for each in node["spec"].get("taints") or ()]
-    return [each["value"] for each in taints if each["key"] == names.OUT_OF_SERVICE]
-
-
 def detaching() -> tuple[KubeWorld, Reconciler, str]:
-    """Return a cluster in which broker 1's node is dead and tainted, and its volume does not detach."""
-    world, reconciler = running_with_ec2(release={"taintNode": True})
+    """Return a cluster in which broker 1's node is dead, and its volume does not detach."""
+    world, reconciler = running_with_ec2()
     world.controllers.detach_s = math.inf
     world.controllers.kill_node(lost := node_of(world, 1))
     world.run(reconciler, 6, seconds=5.0)
-    assert own_taints(world) == [names.OWN_TAINT]
     return world, reconciler, lost
 
 

@@ -1,70 +1,19 @@
 """Slow detaches and nodes shared by clusters: taints and records of a dead machine last as long as they are needed."""
 
 import pytest
-from automq_operator import kube, names
-from automq_operator.kube import ConflictError
+from automq_operator import kube
 from fakes.kubernetes.world import KubeWorld
 from unit_operator.kubernetes.cluster.support import until_gone
-from unit_operator.kubernetes.failover.support import detaching, node_of, own_taints, running_with_ec2, until_recovered
-
-NO_TAINTS = frozenset({("patch", "Node")})
-
-
-def test_another_cluster_leaves_the_taint_until_the_volume_is_free() -> None:
-    world, reconciler, _ = detaching()
-    world.create("payments", storage={"s3": {"bucket": "payments"}})
-    world.run(world.operator("payments"), 1)
-    assert own_taints(world) == [names.OWN_TAINT]
-    world.controllers.detach_s = 0.0
-    until_recovered(world, reconciler)
-    assert own_taints(world) == []
-
-
-def test_a_node_that_is_back_is_in_service_though_a_detach_hangs() -> None:
-    world, reconciler, lost = detaching()
-    world.controllers.boot_node(lost)
-    world.run(reconciler, 1)
-    assert own_taints(world) == []
-
-
-def test_deletion_waits_for_a_taint_whose_removal_fails() -> None:
-    world, reconciler, _ = detaching()
-
-    def conflict(_: str, kind: kube.Kind, __: str) -> None:
-        if kind is kube.NODE:
-            raise ConflictError("the object has been modified")
-
-    world.api.before_write, world.controllers.detach_s = conflict, 0.0
-    world.api.remove(world.resource)
-    world.run(reconciler, 8)
-    world.api.before_write = None
-    until_gone(world, reconciler)
-    assert own_taints(world) == []
+from unit_operator.kubernetes.failover.support import detaching, node_of, running_with_ec2, until_recovered
 
 
 @pytest.mark.parametrize("is_with_namespace", [False, True])
-def test_deletion_that_does_not_wait_for_the_detach_leaves_no_taint(is_with_namespace: bool) -> None:
+def test_deletion_does_not_wait_for_a_detach_that_hangs(is_with_namespace: bool) -> None:
     world, _, _ = detaching()
     world.api.remove(world.resource)
     if is_with_namespace:
         world.api.end_namespace("shop")
     until_gone(world, world.operator())
-    assert own_taints(world) == []
-
-
-def test_deletion_does_not_wait_for_a_permission_that_the_operator_lacks() -> None:
-    world, _, _ = detaching()
-    world.api.denied = NO_TAINTS
-    world.api.remove(world.resource)
-    until_gone(world, world.operator())
-
-
-def test_refused_taint_is_reported_and_the_volume_is_released_without_it() -> None:
-    world, reconciler = running_with_ec2(release={"taintNode": True})
-    world.api.denied = NO_TAINTS
-    world.controllers.kill_node(node_of(world, 1))
-    until_recovered(world, reconciler)
-    assert any("cannot patch" in each["note"] for each in world.api.of("Event"))
 
 
 def test_machine_of_a_deleted_node_is_polled_as_long_as_it_has_the_volume() -> None:

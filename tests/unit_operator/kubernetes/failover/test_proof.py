@@ -1,7 +1,7 @@
 """Proof of death from the cloud provider: the same answer twice is proof, and the node then releases the volume."""
 
 import pytest
-from automq_operator import kube, names
+from automq_operator import kube
 from automq_operator.observe.nodes.cloud_instances import APART_S, InstanceDeathProofs, MachineState, ProviderError
 from automq_operator.world import Proof
 from fakes.kubernetes.random_faults import KilledError
@@ -11,7 +11,6 @@ from unit_operator.kubernetes.failover.support import (
     EC2,
     is_recovered,
     node_of,
-    own_taints,
     running_with_ec2,
     until_recovered,
 )
@@ -28,9 +27,6 @@ class Answers:
         if state is None:
             raise ProviderError("no answer")
         return state
-
-    async def terminate(self, machine: str, region: str | None) -> None:
-        raise AssertionError
 
 
 STOPPED, ALIVE = MachineState.STOPPED, MachineState.ALIVE
@@ -61,19 +57,12 @@ def test_only_an_answer_that_comes_again_ten_seconds_later_is_proof(
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("taints", [False, True], ids=["attachment deleted", "node tainted"])
-def test_wal_on_a_stopped_machine_is_taken_over_without_manual_action(taints: bool) -> None:
-    world, reconciler = running_with_ec2(release={"taintNode": taints})
+def test_wal_on_a_stopped_machine_is_taken_over_without_manual_action() -> None:
+    world, reconciler = running_with_ec2()
     lost = node_of(world, 1)
     world.controllers.kill_node(lost)
-    seen = []
-    for _ in range(60):
-        world.run(reconciler, 1)
-        seen += own_taints(world)
+    world.run(reconciler, 60)
     assert is_recovered(world)
-    assert set(seen) == ({names.OWN_TAINT} if taints else set())
-    assert own_taints(world) == [], "it is taken back"
-    assert world.terminated == []
     assert world.harmed == []
     (recovery,) = world.status["recoveries"]
     assert "adopter waits for the volume" in [each["name"] for each in recovery["stages"]]
@@ -81,13 +70,13 @@ def test_wal_on_a_stopped_machine_is_taken_over_without_manual_action(taints: bo
 
 @pytest.mark.thorough
 def test_running_machine_is_left_alone_however_long_its_node_is_unresponsive() -> None:
-    world, reconciler = running_with_ec2(release={"taintNode": True}, proof=EC2 | {"terminateInstance": True})
+    world, reconciler = running_with_ec2()
     uid = world.pod(1)["metadata"]["uid"]
     world.controllers.freeze_node(node_of(world, 1))
     world.run(reconciler, 100)
     assert world.condition("FencingPending")["status"] == "True"
     assert world.pod(1)["metadata"]["uid"] == uid
-    assert (own_taints(world), world.terminated, world.harmed, world.adopters()) == ([], [], [], [])
+    assert (world.harmed, world.adopters()) == ([], [])
 
 
 @pytest.mark.thorough
@@ -101,15 +90,6 @@ def test_a_provider_that_refuses_to_answer_proves_nothing() -> None:
     assert "its node is not ready; UnauthorizedOperation" in pending["message"]
     world.is_provider_up = True
     until_recovered(world, reconciler)
-
-
-def test_machine_is_terminated_before_its_volume_is_taken_if_configured() -> None:
-    world, reconciler = running_with_ec2(proof=EC2 | {"terminateInstance": True})
-    lost = node_of(world, 1)
-    world.controllers.kill_node(lost)
-    until_recovered(world, reconciler)
-    assert set(world.terminated) == {lost}
-    assert world.harmed == []
 
 
 @pytest.mark.sampled(1)
@@ -156,10 +136,9 @@ def test_a_node_of_the_same_name_on_another_machine_says_nothing_about_the_first
 
 
 @pytest.mark.sampled(1)
-@pytest.mark.parametrize("taints", [False, True], ids=["attachment deleted", "node tainted"])
 @pytest.mark.parametrize("survives", range(19))
-def test_an_operator_killed_at_any_write_of_a_takeover_is_continued_by_a_fresh_one(survives: int, taints: bool) -> None:
-    world, reconciler = running_with_ec2(release={"taintNode": taints}, proof=EC2 | {"terminateInstance": taints})
+def test_an_operator_killed_at_any_write_of_a_takeover_is_continued_by_a_fresh_one(survives: int) -> None:
+    world, reconciler = running_with_ec2()
     lost = node_of(world, 1)
     world.controllers.kill_node(lost)
     left, watch = [survives], world.api.before_write
@@ -179,7 +158,6 @@ def test_an_operator_killed_at_any_write_of_a_takeover_is_continued_by_a_fresh_o
     reconciler = world.operator()
     until_recovered(world, reconciler)
     world.run(reconciler, 5)
-    assert own_taints(world) == []
     assert world.harmed == []
     assert [each["broker"] for each in world.status["recoveries"]] == [1]
 

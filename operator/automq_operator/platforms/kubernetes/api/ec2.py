@@ -1,4 +1,4 @@
-"""Checks and terminates the EC2 instances of unresponsive Kubernetes nodes, and detaches their WAL volumes by force.
+"""Checks the EC2 instances of unresponsive Kubernetes nodes, and detaches their WAL volumes by force.
 
 It implements observe.nodes.cloud_instances.Provider.
 
@@ -66,20 +66,6 @@ class Ec2:
         if not states:
             return _without_machine(client, volume)
         return MachineState.STOPPED if set(states) <= _ENDED else MachineState.ALIVE
-
-    async def terminate(self, machine: str, region: str | None) -> None:
-        """See observe.nodes.cloud_instances.Provider."""
-        await asyncio.to_thread(self._terminate, machine, region)
-
-    def _terminate(self, machine: str, region: str | None) -> None:
-        client, instance = _client_of(machine, region)
-        try:
-            client.terminate_instances(InstanceIds=[instance])
-        except ClientError as error:
-            if error.response["Error"]["Code"] not in _UNKNOWN:
-                raise _refusal(error) from error
-        except BotoCoreError as error:
-            raise _refusal(error) from error
 
     async def force_detach(self, machine: str, region: str | None, volume: str) -> None:
         """See observe.nodes.cloud_instances.Provider. A call soon after another one only repeats its result."""
