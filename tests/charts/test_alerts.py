@@ -96,20 +96,22 @@ def test_messages_name_only_labels_that_the_alert_carries() -> None:
         assert named <= set(case.get("with", {})), rule["alert"]
 
 
+def page_of(rule):
+    return rule["annotations"]["runbook_url"].removeprefix(f"{SERVED}/")
+
+
 def test_each_alert_links_to_its_runbook_and_each_runbook_has_an_alert() -> None:
-    for _, rule in rules():
-        assert rule["annotations"]["runbook_url"] == f"{SERVED}/{rule['alert']}.md"
-    pages = {page.stem for page in RUNBOOKS.glob("*.md")} - {"README", "clients-are-refused"}
-    assert pages == {rule["alert"] for _, rule in rules()}
+    pages = {page.name for page in RUNBOOKS.glob("AutoMQ*.md")}
+    assert {rule["annotations"]["runbook_url"] for _, rule in rules()} == {f"{SERVED}/{page}" for page in pages}
+    assert pages <= {f"{rule['alert']}.md" for _, rule in rules()}
+    for _, rule in rules():  # an alert without a page of its own shares the procedure of another
+        assert page_of(rule) == f"{rule['alert']}.md" or f"{rule['alert']}.md" not in pages
 
 
 def test_runbooks_have_the_standard_sections_and_a_command() -> None:
     for page in RUNBOOKS.glob("AutoMQ*.md"):
         text = page.read_text()
         assert text.startswith(f"# {page.stem}\n"), page.name
-        if "\n## " not in text:  # the alert shares the procedure of another, which the page links to
-            (shared,) = re.findall(r"[Ff]ollow\s\[\w+\]\((AutoMQ\w+\.md)\)", text)
-            text = (RUNBOOKS / shared).read_text()
         assert re.findall(r"^## (.*)$", text, re.MULTILINE) in (HEADINGS, [*HEADINGS, "When to ignore"]), page.name
         check = text.partition("## Check")[2].partition("## Action")[0]
         assert re.search(r"^```bash\n(kubectl |kafka-)|In Prometheus[:,]", check, re.MULTILINE), (
@@ -126,7 +128,7 @@ def test_runbooks_name_metrics_that_exist() -> None:
 def test_the_runbook_index_lists_all_alerts() -> None:
     sections = re.findall(r"^## (\w+)\n\n((?:- .*\n)+)", (RUNBOOKS / "README.md").read_text(), re.MULTILINE)
     listed = [(severity.lower(), line) for severity, lines in sections for line in lines.splitlines()]
-    wanted = [(rule["labels"]["severity"], f"- [{rule['alert']}]({rule['alert']}.md)") for _, rule in rules()]
+    wanted = [(rule["labels"]["severity"], f"- [{rule['alert']}]({page_of(rule)})") for _, rule in rules()]
     assert sorted(listed) == sorted(wanted)
 
 

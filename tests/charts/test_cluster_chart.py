@@ -127,7 +127,7 @@ def test_rules_are_in_the_clusters_namespace_with_prometheus_selector_labels() -
     text = yaml.safe_dump(rule)
     assert 'job="shop/sales"' in text
     assert "NAMESPACE/NAME" not in text
-    assert "runbook_url: docs/runbooks/AutoMQWalFull.md" in text
+    assert "runbook_url: docs/runbooks/AutoMQWalNearlyFull.md" in text
 
 
 @pytest.mark.sampled(4)

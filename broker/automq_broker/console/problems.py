@@ -15,8 +15,7 @@ ADVICE: Final = {
     "AutoMQBrokerFenced": "The broker is unfenced on its next heartbeat. If it is dead, the operator recovers its WAL.",
     "AutoMQRecoveryStuck": "Its partitions reopen elsewhere once its WAL is uploaded. Investigate if this takes minutes.",
     "AutoMQFailoverNotReady": "After a node failure, partitions could stay offline.",
-    "AutoMQWalFull": "Producers are blocked until uploads free WAL space. Check the bucket and the network connection to it.",
-    "AutoMQProducersSlowed": "Uploads are not keeping up. Check the bucket, or add brokers.",
+    "AutoMQWalNearlyFull": "Uploads are not keeping up. Check the bucket and the connection to it, or add brokers.",
     "AutoMQBrokerSaturated": "Clients are waiting for this broker. Add brokers, or give it more of that resource.",
     "AutoMQBucketTrouble": "Check the bucket's endpoint and the broker's credentials.",
     "AutoMQGroupsNotLoaded": "The broker's logs name the partition that cannot be loaded.",
@@ -105,9 +104,9 @@ def _of_broker(broker: Broker, cluster: Cluster, loads: Mapping[int, Json | None
 
 def _of_load(load: Json) -> Iterator[tuple[str, str]]:
     if load["is_full"]:
-        yield "AutoMQWalFull", "has a full WAL"
+        yield "AutoMQWalNearlyFull", "has a full WAL, which blocks its producers"
     elif load["is_slowing"]:
-        yield "AutoMQProducersSlowed", "is throttling its producers"
+        yield "AutoMQWalNearlyFull", "is throttling its producers"
     if resource := load.get("saturated"):  # older brokers do not report it
         yield "AutoMQBrokerSaturated", f"is at the limit of its {_RESOURCES.get(resource, resource)}"
     if error := load["troubles"]["bucket"]:

@@ -43,7 +43,7 @@ groups:
         annotations:
           summary: Broker {{ $labels.pod }} has too little CPU
           description: The 99th percentile of its event loop delay is {{ $value | humanizeDuration }}. Every response is delayed accordingly.
-          runbook_url: RUNBOOKS/AutoMQLoopDelayed.md
+          runbook_url: RUNBOOKS/AutoMQBrokerSaturated.md
       - alert: AutoMQBrokerSaturated
         expr: rate(automq_utilisation_seconds_total{job="NAMESPACE/NAME"}[5m]) > 0.9
         for: 10m
@@ -86,7 +86,7 @@ groups:
         annotations:
           summary: Broker {{ $labels.pod }} is throttling producers
           description: The WAL fills faster than it is uploaded.
-          runbook_url: RUNBOOKS/AutoMQProducersSlowed.md
+          runbook_url: RUNBOOKS/AutoMQWalNearlyFull.md
       - alert: AutoMQWalFull
         expr: automq_backpressure_state{job="NAMESPACE/NAME"} == 2
         for: 1m
@@ -94,7 +94,7 @@ groups:
         annotations:
           summary: The WAL of {{ $labels.pod }} is full
           description: Producers get REQUEST_TIMED_OUT. Acknowledged records are safe.
-          runbook_url: RUNBOOKS/AutoMQWalFull.md
+          runbook_url: RUNBOOKS/AutoMQWalNearlyFull.md
       - alert: AutoMQUploadStuck
         expr: >-
           min_over_time(automq_upload_lag_bytes{job="NAMESPACE/NAME"}[10m]) > 0
@@ -104,7 +104,7 @@ groups:
         annotations:
           summary: Uploads of {{ $labels.pod }} are stuck
           description: Records are waiting, but no upload has finished for 15 minutes.
-          runbook_url: RUNBOOKS/AutoMQUploadStuck.md
+          runbook_url: RUNBOOKS/AutoMQWalNearlyFull.md
       - alert: AutoMQBucketTrouble
         expr: automq_bucket_trouble{job="NAMESPACE/NAME"} == 1
         for: 2m
@@ -223,7 +223,7 @@ groups:
         annotations:
           summary: Broker {{ $labels.pod }} cannot load share groups
           description: Partitions of __share_group_state cannot be read; their share groups cannot store acknowledgements.
-          runbook_url: RUNBOOKS/AutoMQShareGroupsNotLoaded.md
+          runbook_url: RUNBOOKS/AutoMQGroupsNotLoaded.md
       - alert: AutoMQTransactionsNotLoaded
         expr: sum by (pod) (automq_transaction_partitions{job="NAMESPACE/NAME",state!="active"}) > 0
         for: 5m
@@ -231,7 +231,7 @@ groups:
         annotations:
           summary: Broker {{ $labels.pod }} cannot load transactions
           description: Partitions of __transaction_state cannot be read. Their producers cannot begin or end transactions.
-          runbook_url: RUNBOOKS/AutoMQTransactionsNotLoaded.md
+          runbook_url: RUNBOOKS/AutoMQGroupsNotLoaded.md
       - alert: AutoMQLastStableOffsetStuck
         expr: max by (pod) (automq_last_stable_offset_held_seconds{job="NAMESPACE/NAME"}) > 900
         for: 5m
@@ -362,7 +362,7 @@ groups:
         annotations:
           summary: The table of topic {{ $labels.topic }} is falling behind
           description: The worker commits, but the lag has stayed above {{ $value | humanize }} records for an hour, and grows.
-          runbook_url: RUNBOOKS/AutoMQTableLagGrows.md
+          runbook_url: RUNBOOKS/AutoMQTableNotCommitting.md
       - alert: AutoMQTableBadRows
         expr: >-
           sum by (topic) (increase(automq_table_bad_rows_total{job="NAMESPACE/NAME/tables"}[2h]))
@@ -388,4 +388,4 @@ groups:
         annotations:
           summary: The table worker of NAMESPACE/NAME cannot use the brokers
           description: The worker runs, but the brokers do not respond or refuse its login. No table gets new rows.
-          runbook_url: RUNBOOKS/AutoMQTableWorkerDisconnected.md
+          runbook_url: RUNBOOKS/AutoMQTableWorkerDown.md

@@ -27,7 +27,7 @@ groups:
         annotations:
           summary: The operator is not reconciling {{ $labels.resource }}
           description: The last complete reconcile was {{ $value | humanizeDuration }} ago. Scaling and failover have stopped for this cluster.
-          runbook_url: RUNBOOKS/AutoMQClusterNotLookedAfter.md
+          runbook_url: RUNBOOKS/AutoMQOperatorTurnsFail.md
       - alert: AutoMQClusterNotReady
         expr: >-
           max by (resource) (automq_operator_condition{job="NAMESPACE/NAME",type="Ready"}) == 0
