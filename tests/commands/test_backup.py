@@ -69,7 +69,7 @@ def test_backups_are_taken_pruned_copied_on_and_restored(tmp_path):
     (with_b,) = [path for path in (target / "data").glob("*/*") if b"the second" in before[path]]
     with_b.write_bytes(before[with_b].replace(b"the second", b"the Second"))
     lost, other = "orders-0 offsets 1..1", tmp_path / "other"
-    verified = automq("verify", "--bucket", target, "--deep")
+    verified = automq("verify", "--bucket", target)
     assert (verified.code, f"of backup 3: {lost}" in verified.out) == (1, True)
     damaged = automq("backup", "--from", target, "--to", other, "--point", 3)
     assert (damaged.code, f"backup 3 lacks {lost}" in damaged.err.splitlines()[-1]) == (3, True)

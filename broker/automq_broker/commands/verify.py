@@ -55,15 +55,17 @@ Examples:
 def command(settings: Settings, is_deep: bool, as_json: bool) -> None:
     """Check that a cluster's bucket or a backup target is consistent.
 
-    Checks that every object exists and is intact, and that the ranges of each stream are contiguous. The command is
-    read-only and works while brokers run: objects that they may still commit or delete are not errors. Unreferenced
-    objects are listed with their age. They only take up space, and the controller eventually deletes them. Records that
-    are only in a write-ahead log are not checked, even with --deep.
+    Checks that every object exists and has an intact index, and that the ranges of each stream are contiguous. In a
+    backup target, it always reads every byte. The command is read-only and works while brokers run: objects that they
+    may still commit or delete are not errors. Unreferenced objects are listed with their age. They only take up space,
+    and the controller eventually deletes them. Records that are only in a write-ahead log are not checked, even with
+    --deep.
 
     Exit codes: 0 consistent, 1 inconsistent, 2 the check could not run.
     """
     with progress("reading", is_shown=not as_json) as bar:
         report = run_offline(_verify(settings, is_deep, bar))
+    is_deep = is_deep or report.is_backup_target
     if as_json:
         print_json(_as_json(report, is_deep))
     else:

@@ -7,7 +7,7 @@ point is.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -105,16 +105,18 @@ class ProgressCallbacks:
 async def verify(
     bucket: Bucket, rng: Random, *, now_ms: int, is_deep: bool, watching: ProgressCallbacks
 ) -> VerifyReport:
-    """Compare the bucket with the metadata. With `is_deep`, read every block. Raises Refused if the check cannot run."""
-    verifier = _Verifier(bucket, rng, now_ms, is_deep, watching)
+    """Compare the bucket with the metadata. Raises Refused if the check cannot run.
+
+    With `is_deep`, read every block. A backup target is always read so, because a pass must mean that it can be restored.
+    """
     with suppress(NotFound):
         if (cluster_id := parse_backup_marker(bytes(await bucket.get(HEAD_KEY)))) is not None:
-            return await verifier.run_on_backups(cluster_id)
+            return await _Verifier(bucket, rng, now_ms, True, watching).run_on_backups(cluster_id)
     try:
         head, state = await read_cluster(bucket, rng)
     except Corrupt as error:
         return _without_metadata(error)
-    return await verifier.run(head, state)
+    return await _Verifier(bucket, rng, now_ms, is_deep, watching).run(head, state)
 
 
 def _without_metadata(error: Corrupt) -> VerifyReport:
@@ -144,8 +146,6 @@ class _Verifier:
         self._gate = asyncio.Semaphore(OBJECTS_AT_ONCE)
         self._unreadable: set[str] = set()
         self._total_bytes = 0
-        self._marks: Container[str] = ()
-        """The objects that a backup run has found damaged. They are always read in full."""
 
     async def run(self, head: Head, state: State) -> VerifyReport:
         listing = {stat.key: stat async for stat in list_all(self._bucket, DATA_PREFIX)}
@@ -189,7 +189,7 @@ class _Verifier:
         listed, contents = await list_backups(self._bucket), await read_contents(self._bucket)
         if not listed:
             raise Refused(f"the backup target of cluster {cluster_id} has no backups")
-        self._marks, spared = contents.marks, await last_intact(self._bucket, listed, contents)
+        spared = await last_intact(self._bucket, listed, contents)
         checked: dict[str, list[Finding]] = {}
         suspects: dict[ListedPoint, list[Finding]] = {}
         losses: dict[ListedPoint, tuple[Loss, ...]] = {}
@@ -344,7 +344,7 @@ class _Verifier:
         found = list(check_object(row, index, ranges, cluster_id=state.cluster_id))
         try:
             found += await self._check_checkpoints(row, index, read, state)
-            if self._is_deep or key in self._marks:
+            if self._is_deep:
                 async for entry, data in read_blocks(read, index.entries):
                     found.extend(check_data(row, entry, data))
                     self._watching.advance(len(data))
