@@ -185,8 +185,13 @@ class Cleaner:
                 if each.trail is not None and each.forced is None and each.partition.log.start_offset < demand.end
                 if is_reported(each.partition.topic)
             }
+            too_new = sorted(filter(is_reported, lagging))
             problems = [*map(_why_uncleaned, failed), *unerased.after_passes(kept)]
-            return [*problems, *map(unerased.within_min_lag, sorted(filter(is_reported, lagging)))]
+            problems += map(unerased.within_min_lag, too_new)
+            doubt_ms = self._clock.now_ms() - self._clock.deletion_ms()
+            if doubt_ms > 0 and (too_new or any(trail.unerased_until_ms for trail in kept.values())):
+                problems.append(unerased.late_deletions(doubt_ms))
+            return problems
 
     async def _force_now(self, progress: CleanerState) -> bool:
         """Force an urgent pass if one is needed. Return whether `min.compaction.lag.ms` lets it cover all records."""

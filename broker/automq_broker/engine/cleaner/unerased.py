@@ -14,6 +14,14 @@ def within_min_lag(topic: str) -> str:
     return f"{topic} may keep replaced values and tombstones for min.compaction.lag.ms; wait, or lower that config"
 
 
+def late_deletions(doubt_ms: int) -> str:
+    """Return why data stays beyond the time that its topic's configs give. `doubt_ms` is the lag of `Clock.deletion_ms`."""
+    return (
+        f"deletions are up to {doubt_ms // 1000} s later than the configs say, because the broker's clock differs from "
+        "the cluster's time; a stop or a jump of the clock counts after an hour of running"
+    )
+
+
 def after_passes(kept: dict[tuple[str, int], FilterState]) -> list[str]:
     """Return the problems that remain after the last pass over each partition, by topic and index."""
     problems = []

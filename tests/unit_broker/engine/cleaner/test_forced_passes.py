@@ -191,6 +191,19 @@ def test_clean_now_reports_a_tombstone_for_as_long_as_it_must_be_readable(end: s
 
 
 @story
+async def test_clean_now_says_that_a_tombstone_waits_for_the_clock_after_a_stop() -> None:
+    async with World().life(config=CONFIG) as life:
+        partition, cleaner = await with_tombstone(life, 1), life.running.engine.cleaner
+        await write(life, partition, other=b"later")
+        cleaner._clock.deletion_ms = lambda: cleaner._clock.now_ms() - 180_000
+        kept, reason = await cleaner.clean_now()
+        assert kept.startswith("t keeps tombstones")
+        assert reason.startswith("deletions are up to 180 s later")
+        await asyncio.sleep(182)
+        assert await cleaner.clean_now() == []
+
+
+@story
 async def test_clean_now_reports_a_tombstone_that_ends_the_log() -> None:
     async with World().life(config=CONFIG) as life:
         partition, cleaner = await with_tombstone(life, 0), life.running.engine.cleaner
