@@ -100,7 +100,7 @@ def test_a_point_with_an_open_transaction_becomes_a_cluster_with_other_brokers(t
         assert run(["cluster", "release-holds", "--yes", *on_new]) == OK
         wait_until(lambda: not is_table_held(admin), 30, "the release")
         shown = capsys.readouterr()
-        assert "Table workers write to the tables of 1 topics." in shown.err
+        assert "Table workers write to the tables of 1 topic." in shown.err
         assert shown.out.endswith("Released: retention, links, tables. No hold remains.\n")
         assert run(restore) == OK
         assert json.loads(capsys.readouterr().out)["is_repeat"]

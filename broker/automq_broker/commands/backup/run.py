@@ -16,6 +16,7 @@ from automq_broker.commands.common.output import (
     Bar,
     age_text,
     copy_progress,
+    counted,
     print_json,
     print_table,
     size_text,
@@ -156,9 +157,7 @@ def _print_result(backup: Backup, pruning: Pruning, seconds: float, as_json: boo
             err=True,
         )
     if backup.repaired_objects:
-        click.echo(
-            f"Warning: {backup.repaired_objects} objects were damaged in the target, and are repaired.", err=True
-        )
+        click.echo(f"Warning: repaired {counted(backup.repaired_objects, 'damaged object')} in the target.", err=True)
     for key, reason in sorted(backup.damaged.items())[:_NAMED_MAX]:
         click.echo(f"Damaged: {key}: {reason}", err=True)
     for loss in backup.losses:

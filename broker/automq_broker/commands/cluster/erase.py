@@ -8,6 +8,7 @@ import click
 
 from automq_broker.commands.cluster.options import DEGRADED, client_options, show
 from automq_broker.commands.common.admin_client import AdminClient
+from automq_broker.commands.common.output import counted
 from automq_broker.contract import admin
 from automq_broker.contract.admin.erasure import EraseRequest, Erasure
 from automq_broker.kernel.errors import Refused
@@ -73,7 +74,8 @@ def _summary(answer: Erasure, exclude_topics: tuple[str, ...]) -> list[str]:
     elif answer.problems:
         lines = ["Deleted records may remain:", *(f"- {each}" for each in answer.problems)]
     else:
-        lines = [f"Deleted records are erased from the bucket and the WALs ({answer.objects_deleted} objects deleted)."]
+        objects = counted(answer.objects_deleted, "object")
+        lines = [f"Deleted records are erased from the bucket and the WALs ({objects} deleted)."]
         lines.append("Copies in Iceberg tables, backups and other clusters are not checked.")
         if exclude_topics:
             lines.append("The excluded topics may keep deleted records.")

@@ -6,7 +6,7 @@ import click
 
 from automq_broker.commands.cluster.options import client_options, show
 from automq_broker.commands.common.admin_client import AdminClient
-from automq_broker.commands.common.output import confirm, echo
+from automq_broker.commands.common.output import confirm, counted, echo
 from automq_broker.contract import admin
 from automq_broker.contract.admin.restore import ClusterHolds, ReleaseClusterHoldsRequest, ReleaseEffects
 from automq_broker.contract.restore import FORECAST_S, Hold
@@ -56,18 +56,18 @@ def _effects(found: ReleaseEffects, holds: Collection[Hold]) -> Iterator[str]:
     """Yield a line for each thing that the release of these holds deletes or starts."""
     if Hold.RETENTION in holds:
         if found.records:
-            yield f"Retention deletes up to {found.records} records:"
+            yield f"Retention deletes up to {counted(found.records, 'record')}:"
             yield from (f"  {each.topic}: {each.records}" for each in found.topics[:_NAMED_MAX])
             if rest := found.records - sum(each.records for each in found.topics[:_NAMED_MAX]):
                 yield f"  other topics: {rest}"
         if found.compacted_topics:
-            yield f"Compaction removes the older values of each key in {found.compacted_topics} topics."
+            yield f"Compaction removes the older values of each key in {counted(found.compacted_topics, 'topic')}."
         if found.purged:
             yield f"These topics are purged from the trash: {_some(found.purged)}."
     if Hold.LINKS in holds and found.links:
         yield f"These links resume: {_some(found.links)}."
     if Hold.TABLES in holds and found.tables:
-        yield f"Table workers write to the tables of {found.tables} topics."
+        yield f"Table workers write to the tables of {counted(found.tables, 'topic')}."
 
 
 def _some(names: Sequence[str]) -> str:

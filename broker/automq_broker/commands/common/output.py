@@ -163,6 +163,11 @@ def printable_json(document: str) -> str:
     return "".join(each if each.isprintable() or each == "\n" else json.dumps(each)[1:-1] for each in document)
 
 
+def counted(count: int, noun: str) -> str:
+    """Format a count with its noun: `1 topic`, `2 topics`, `2 batches`."""
+    return f"{count} {noun}" + ("" if count == 1 else "es" if noun.endswith("ch") else "s")
+
+
 def size_text(size_bytes: float) -> str:
     """Format a byte count: `1536` becomes `1.5 KiB`."""
     if size_bytes < 1024:

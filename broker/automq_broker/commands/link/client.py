@@ -15,7 +15,7 @@ from pydantic import ValidationError
 
 from automq_broker.commands.common.admin_client import ErrorResponse, connect
 from automq_broker.commands.common.data_option import refuse_missing_data
-from automq_broker.commands.common.output import echo, print_json
+from automq_broker.commands.common.output import counted, echo, print_json
 from automq_broker.contract import admin
 from automq_broker.contract.admin import links as api
 from automq_broker.contract.admin import refusals
@@ -179,11 +179,6 @@ def finish(acted: api.LinkActed, as_json: bool, done: str, refused: str = "nothi
         if acted.fence_scope:
             echo(f"The fence: {acted.fence_scope}.")
         echo(done)
-
-
-def counted(count: int, noun: str) -> str:
-    """Format a count with its noun: `1 topic`, `2 topics`, `2 batches`."""
-    return f"{count} {noun}" + ("" if count == 1 else "es" if noun.endswith("ch") else "s")
 
 
 def named(names: Sequence[str], noun: str = "topic") -> str:

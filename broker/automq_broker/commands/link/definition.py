@@ -8,12 +8,11 @@ from typing import Any, Final
 
 import click
 
-from automq_broker.commands.common.output import age_text, print_json, print_table, size_text
+from automq_broker.commands.common.output import age_text, counted, print_json, print_table, size_text
 from automq_broker.commands.link import values
 from automq_broker.commands.link.client import (
     POLL_S,
     LinkClient,
-    counted,
     link_name,
     link_options,
     named,

@@ -7,11 +7,10 @@ from typing import Final
 
 import click
 
-from automq_broker.commands.common.output import age_text, print_json, print_table, progress, size_text
+from automq_broker.commands.common.output import age_text, counted, print_json, print_table, progress, size_text
 from automq_broker.commands.link.client import (
     POLL_S,
     LinkClient,
-    counted,
     link_name,
     link_options,
     named,
