@@ -115,9 +115,9 @@ spec:
                 enum:
                 - Manual
                 - Automatic
-                description: 'Automatic: after a rollout, the operator raises the feature levels to those of the new release,
-                  as `kafka-features upgrade` does. You then cannot roll back to the previous release. Manual: feature levels
-                  stay unchanged, so a rollback remains possible.'
+                description: 'Automatic: after a rollout, the operator raises all feature levels to those of the new release.
+                  You then cannot roll back to a release that lacks one of them. Manual: a rollback remains possible, and
+                  the condition UpgradePending lists what is still off.'
                 default: Manual
               brokers:
                 type: object
@@ -675,8 +675,7 @@ spec:
                     - regional
                     description: regional declares that the StorageClass replicates each write across zones, as Azure's ZRS
                       disks and Google's regional disks do. The pool's brokers then count as regional. If unset, volumes are
-                      zonal. It cannot be changed, and regional raises the feature level durability.version. The condition
-                      FailoverReady reports a volume that contradicts it.
+                      zonal. It cannot be changed. The condition FailoverReady reports a volume that contradicts it.
                   size:
                     type: string
                     pattern: ^[1-9][0-9]*(Gi|Ti)$
@@ -724,8 +723,7 @@ spec:
                 type: object
                 description: More brokers, with the other type of WAL, so that each topic can choose its durability. brokers,
                   wal and autoscaling describe the first pool, on which kubectl scale and HPAs act. Adding it restarts no
-                  broker, and raises the feature level durability.version, which earlier releases cannot read. Removing it
-                  drains its brokers, unless topics need them.
+                  broker. Removing it drains its brokers, unless topics need them.
                 x-kubernetes-validations:
                 - message: secondPool.replicas is outside secondPool.autoscaling.minReplicas and maxReplicas
                   rule: self.autoscaling.mode == 'Watermark' || self.replicas == 0 || (self.autoscaling.minReplicas <= self.replicas
@@ -838,8 +836,7 @@ spec:
                         - regional
                         description: regional declares that the StorageClass replicates each write across zones, as Azure's
                           ZRS disks and Google's regional disks do. The pool's brokers then count as regional. If unset, volumes
-                          are zonal. It cannot be changed, and regional raises the feature level durability.version. The condition
-                          FailoverReady reports a volume that contradicts it.
+                          are zonal. It cannot be changed. The condition FailoverReady reports a volume that contradicts it.
                       size:
                         type: string
                         pattern: ^[1-9][0-9]*(Gi|Ti)$
@@ -1683,9 +1680,9 @@ spec:
               topicPolicies:
                 type: array
                 maxItems: 200
-                description: 'Limits on topics by name prefix, for all clients. They need the feature level topic.version
-                  1. Policies that were set by command apply as well. Existing topics are never changed: the condition TopicPoliciesReady
-                  reports those that exceed a limit. A change restarts no broker.'
+                description: 'Limits on topics by name prefix, for all clients. Policies that were set by command apply as
+                  well. Existing topics are never changed: the condition TopicPoliciesReady reports those that exceed a limit.
+                  A change restarts no broker.'
                 x-kubernetes-list-map-keys:
                 - prefix
                 x-kubernetes-list-type: map
@@ -1997,8 +1994,8 @@ spec:
                 - catalog
               backup:
                 type: object
-                description: Scheduled backups, which a CronJob takes. They need the feature level restore.version 1. Removing
-                  it keeps the existing backups. A change restarts no broker.
+                description: Scheduled backups, which a CronJob takes. Removing it keeps the existing backups. A change restarts
+                  no broker.
                 properties:
                   schedule:
                     type: string
@@ -3205,7 +3202,7 @@ spec:
                 description: 'Always present: Ready, Progressing, Degraded, WALRecovered, ScalingLimited, ReconciliationPaused
                   and Available. Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable,
                   WALRetained, VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
-                  ServiceAccountLoginFailing, ClusterIdMismatch, PoolBlocked, PermissionsMissing and ReconciliationFailed.
+                  ServiceAccountLoginFailing, ClusterIdMismatch, PoolBlocked, UpgradePending, PermissionsMissing and ReconciliationFailed.
                   A cluster with an external listener also has ListenersReady, and one with spec.tables has TablesReady. One
                   with spec.topicPolicies has TopicPoliciesReady, and one with spec.backup has BackupOverdue. FailoverReady
                   is present once a broker has a WAL.'
@@ -3404,9 +3401,9 @@ spec:
                 enum:
                 - Manual
                 - Automatic
-                description: 'Automatic: after a rollout, the operator raises the feature levels to those of the new release,
-                  as `kafka-features upgrade` does. You then cannot roll back to the previous release. Manual: feature levels
-                  stay unchanged, so a rollback remains possible.'
+                description: 'Automatic: after a rollout, the operator raises all feature levels to those of the new release.
+                  You then cannot roll back to a release that lacks one of them. Manual: a rollback remains possible, and
+                  the condition UpgradePending lists what is still off.'
                 default: Manual
               brokers:
                 type: object
@@ -3964,8 +3961,7 @@ spec:
                     - regional
                     description: regional declares that the StorageClass replicates each write across zones, as Azure's ZRS
                       disks and Google's regional disks do. The pool's brokers then count as regional. If unset, volumes are
-                      zonal. It cannot be changed, and regional raises the feature level durability.version. The condition
-                      FailoverReady reports a volume that contradicts it.
+                      zonal. It cannot be changed. The condition FailoverReady reports a volume that contradicts it.
                   size:
                     type: string
                     pattern: ^[1-9][0-9]*(Gi|Ti)$
@@ -4013,8 +4009,7 @@ spec:
                 type: object
                 description: More brokers, with the other type of WAL, so that each topic can choose its durability. brokers,
                   wal and autoscaling describe the first pool, on which kubectl scale and HPAs act. Adding it restarts no
-                  broker, and raises the feature level durability.version, which earlier releases cannot read. Removing it
-                  drains its brokers, unless topics need them.
+                  broker. Removing it drains its brokers, unless topics need them.
                 x-kubernetes-validations:
                 - message: secondPool.replicas is outside secondPool.autoscaling.minReplicas and maxReplicas
                   rule: self.autoscaling.mode == 'Watermark' || self.replicas == 0 || (self.autoscaling.minReplicas <= self.replicas
@@ -4127,8 +4122,7 @@ spec:
                         - regional
                         description: regional declares that the StorageClass replicates each write across zones, as Azure's
                           ZRS disks and Google's regional disks do. The pool's brokers then count as regional. If unset, volumes
-                          are zonal. It cannot be changed, and regional raises the feature level durability.version. The condition
-                          FailoverReady reports a volume that contradicts it.
+                          are zonal. It cannot be changed. The condition FailoverReady reports a volume that contradicts it.
                       size:
                         type: string
                         pattern: ^[1-9][0-9]*(Gi|Ti)$
@@ -4980,9 +4974,9 @@ spec:
               topicPolicies:
                 type: array
                 maxItems: 200
-                description: 'Limits on topics by name prefix, for all clients. They need the feature level topic.version
-                  1. Policies that were set by command apply as well. Existing topics are never changed: the condition TopicPoliciesReady
-                  reports those that exceed a limit. A change restarts no broker.'
+                description: 'Limits on topics by name prefix, for all clients. Policies that were set by command apply as
+                  well. Existing topics are never changed: the condition TopicPoliciesReady reports those that exceed a limit.
+                  A change restarts no broker.'
                 x-kubernetes-list-map-keys:
                 - prefix
                 x-kubernetes-list-type: map
@@ -5294,8 +5288,8 @@ spec:
                 - catalog
               backup:
                 type: object
-                description: Scheduled backups, which a CronJob takes. They need the feature level restore.version 1. Removing
-                  it keeps the existing backups. A change restarts no broker.
+                description: Scheduled backups, which a CronJob takes. Removing it keeps the existing backups. A change restarts
+                  no broker.
                 properties:
                   schedule:
                     type: string
@@ -6502,7 +6496,7 @@ spec:
                 description: 'Always present: Ready, Progressing, Degraded, WALRecovered, ScalingLimited, ReconciliationPaused
                   and Available. Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable,
                   WALRetained, VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
-                  ServiceAccountLoginFailing, ClusterIdMismatch, PoolBlocked, PermissionsMissing and ReconciliationFailed.
+                  ServiceAccountLoginFailing, ClusterIdMismatch, PoolBlocked, UpgradePending, PermissionsMissing and ReconciliationFailed.
                   A cluster with an external listener also has ListenersReady, and one with spec.tables has TablesReady. One
                   with spec.topicPolicies has TopicPoliciesReady, and one with spec.backup has BackupOverdue. FailoverReady
                   is present once a broker has a WAL.'

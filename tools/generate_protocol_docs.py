@@ -20,7 +20,7 @@ HEAD = """# Protocol support
 
 ApiVersions advertises exactly this table. An API with a feature is advertised while that feature is enabled. Otherwise its
 requests get UNSUPPORTED_VERSION, or TRANSACTIONAL_ID_AUTHORIZATION_FAILED if they name a transactional id. New clusters
-start with these features enabled; in older clusters, enable them with `kafka-features upgrade`.
+start with these features enabled; in older clusters, enable them with `automq cluster finish-upgrade`.
 
 | Key | API | Versions | Feature | Handler |
 |---|---|---|---|---|

@@ -260,10 +260,10 @@ class AutoMQClusterStatus(_Part):
 
     Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable, WALRetained,
     VolumeDeleted, PodsCannotStart, DisruptionBlocked, RolloutHalted, ConfigNotApplied, SecretRotationPending,
-    ServiceAccountLoginFailing, ClusterIdMismatch, PoolBlocked, PermissionsMissing and ReconciliationFailed. A cluster
-    with an external listener also has ListenersReady, and one with spec.tables has TablesReady. One with
-    spec.topicPolicies has TopicPoliciesReady, and one with spec.backup has BackupOverdue. FailoverReady is present once a
-    broker has a WAL.
+    ServiceAccountLoginFailing, ClusterIdMismatch, PoolBlocked, UpgradePending, PermissionsMissing and
+    ReconciliationFailed. A cluster with an external listener also has ListenersReady, and one with spec.tables has
+    TablesReady. One with spec.topicPolicies has TopicPoliciesReady, and one with spec.backup has BackupOverdue.
+    FailoverReady is present once a broker has a WAL.
     """
 
 

@@ -470,6 +470,8 @@ class World:
     loads: tuple[Load, ...] = ()
     features_due: tuple[tuple[str, int], ...] = ()
     """The feature levels that the brokers support and that the operator should raise."""
+    features_off: tuple[str, ...] = ()
+    """The protections and functions that are off until the feature levels are raised."""
     configs: tuple[tuple[str, str], ...] | None = None
     """The dynamic configs in force for all brokers; None if the brokers do not report them."""
     configs_managed: tuple[str, ...] | None = None

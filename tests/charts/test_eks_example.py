@@ -98,7 +98,6 @@ def test_the_operator_may_detach_only_volumes_with_the_tag_of_the_storage_classe
     ]
     (creating,) = resource("AutoModeVolumePolicy")["PolicyDocument"]["Statement"]
     assert creating["Condition"]["StringEquals"][f"aws:RequestTag/{key}"] == value
-    assert f"--tags Key={key},Value={value}" in (ROOT / "docs/operate/upgrade-from-0.2.0.md").read_text()
 
 
 def test_brokers_do_not_warn_of_the_lifecycle() -> None:

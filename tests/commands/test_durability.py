@@ -1,9 +1,7 @@
 """What the commands and the console tell a user about durability, with real brokers of both kinds."""
 
 import pytest
-from automq_broker.commands.common.admin_client import AdminClient
-from automq_broker.contract import admin
-from automq_broker.contract.durability import FEATURE, TOPIC_CONFIG
+from automq_broker.contract.durability import TOPIC_CONFIG
 from automq_broker.contract.durability_report import EFFECTIVE_ENTRY, ENTRIES
 from commands.world import Shell, automq
 from confluent_kafka.admin import AdminClient as KafkaAdmin
@@ -27,11 +25,6 @@ def brokers(tmp_path):
             each.kill()
 
 
-def raise_the_level(broker):
-    api = AdminClient([f"http://127.0.0.1:{broker.admin_port}"], token=TOKEN)
-    api.send_request(admin.FEATURES, admin.Features, admin.FeaturesRequest(levels={FEATURE: 1}))
-
-
 def create_with_three_replicas(broker, *names):
     kafka = KafkaAdmin({"bootstrap.servers": broker.bootstrap})
     for created in kafka.create_topics([NewTopic(name, 2, 3) for name in names]).values():
@@ -49,7 +42,6 @@ def test_a_zonal_topic_with_three_replicas_has_a_warning_until_it_is_regional(br
     assert disk.process.log().count(WARNING) == 1
     assert [row for row in shell("topic", "configs", "payments", "--json").json if row["name"] in ENTRIES] == []
 
-    raise_the_level(disk)
     bucket.start()
     changed = shell("topic", "configs", "payments", "--set", f"{TOPIC_CONFIG}=regional", "--wait", 30)
     assert (changed.code, "Durability: regional" in changed.out) == (0, True), changed
@@ -71,7 +63,6 @@ def test_a_tool_may_write_back_every_config_that_it_reads_and_a_lost_guarantee_i
     shell, kafka = Shell(disk.bootstrap), KafkaAdmin({"bootstrap.servers": disk.bootstrap})
     create_with_three_replicas(disk, "payments")
     assert "--second-pool" in shell("topic", "configs", "payments", "--set", f"{TOPIC_CONFIG}=regional").err
-    raise_the_level(disk)
     bucket.start()
     assert shell("topic", "configs", "payments", "--set", f"{TOPIC_CONFIG}=regional", "--wait", 30).code == 0
 
@@ -103,7 +94,6 @@ def test_a_topic_is_not_reported_as_regional_while_a_partition_is_open_on_a_disk
     described = shell("topic", "describe", "old")
     assert ("Durability: regional" in described.out, WARNING in described.err + bucket.process.log()) == (True, False)
 
-    raise_the_level(bucket)
     disk.start()
     assert shell("topic", "configs", "old", "--set", f"{TOPIC_CONFIG}=zonal", "--wait", 30).code == 0
     assert shell("produce", "old", "--partition", 0, text="one\n").code == 0

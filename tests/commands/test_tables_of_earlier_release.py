@@ -1,4 +1,4 @@
-"""Upgrade and rollback of the table worker, with the code of release d1614fb7 from the git history.
+"""Upgrade of the table worker, from the code of release d1614fb7 from the git history.
 
 Iceberg stores absolute paths, so the release writes its tables in each run instead of coming from an archive.
 """
@@ -133,7 +133,7 @@ def site(tmp_path):
         broker.stop()
 
 
-def test_a_table_of_the_release_keeps_its_columns_and_values_after_an_upgrade_and_a_rollback(site, release):
+def test_a_table_of_the_release_keeps_its_columns_and_values_after_an_upgrade(site, release):
     avro = record_type(**{name: kind for name, (kind, _) in AVRO_FIELDS.items()})
     datum = {name: value for name, (_, value) in AVRO_FIELDS.items()}
     site.create("avro", "by_schema_id", site.prefix("avro", "AVRO", avro) + avro_bytes(avro, datum))
@@ -146,25 +146,11 @@ def test_a_table_of_the_release_keeps_its_columns_and_values_after_an_upgrade_an
     site.catch_up(release)
     layouts = {topic: site.layout(topic) for topic in site.values}
     site.catch_up()
-    site.catch_up(release)
 
     for topic, layout in layouts.items():
         name = ("default", topic)
         assert site.layout(topic) == layout
         assert layout[2] == {1}
-        assert site.lake.offsets(name) == [(0, 0), (0, 1), (0, 2)]
+        assert site.lake.offsets(name) == [(0, 0), (0, 1)]
         assert site.lake.query(name, "SELECT count(_error) FROM t") == [(0,)]
         assert site.lake.query(name, "SELECT count(*) FROM (SELECT DISTINCT * EXCLUDE (_kafka) FROM t)") == [(1,)]
-
-
-def test_the_release_halts_on_a_new_table_and_leaves_it_unchanged(site, release):
-    site.create("new", "json", b"{}")
-    site.catch_up()
-    assert site.layout("new")[2] == {2}
-    before = site.lake.metadata_location(("default", "new"))
-    site.send()
-    with site.worker(release):
-        site.wait_for(lambda status: status.state == "halted" and "a newer release" in status.reason)
-    assert site.lake.metadata_location(("default", "new")) == before
-    site.catch_up()
-    assert site.lake.offsets(("default", "new")) == [(0, 0), (0, 1), (0, 2)]

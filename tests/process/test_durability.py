@@ -1,14 +1,12 @@
 """A topic changes its durability under transactional load, and then survives the loss of the zone with the disk."""
 
-import contextlib
 import shutil
 import threading
 import time
 
 import pytest
 from automq_broker.contract import admin
-from automq_broker.contract.durability import FEATURE, TOPIC_CONFIG, WAL_SETTING
-from automq_broker.kernel.errors import Refused
+from automq_broker.contract.durability import TOPIC_CONFIG, WAL_SETTING
 from clients.confluent import create_topic
 from confluent_kafka import OFFSET_BEGINNING, Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -51,12 +49,6 @@ class Transactions(threading.Thread):
         assert self.is_alive()
 
 
-def raise_level(cluster: ZonedCluster) -> bool:
-    with contextlib.suppress(Refused):
-        cluster.api(2).send_request(admin.FEATURES, admin.Features, admin.FeaturesRequest(levels={FEATURE: 1}))
-    return cluster.api(2).send_request(admin.CLUSTER, admin.Cluster).durability.is_enabled
-
-
 def read_committed(bootstrap: str, count: int) -> list[list[int]]:
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "reader", "enable.auto.commit": False})
     consumer.assign([TopicPartition(TOPIC, each, OFFSET_BEGINNING) for each in range(PARTITIONS)])
@@ -95,7 +87,6 @@ def test_a_topic_changes_durability_both_ways_and_then_survives_a_destroyed_zone
         load.wait_for_more()
 
     with cluster.running():
-        wait_until(lambda: raise_level(cluster), 30, "every broker has reported its features")
         create_topic(survivors, TOPIC, partitions=PARTITIONS)
         load = Transactions(survivors)
         load.start()
@@ -119,12 +110,11 @@ def test_a_topic_changes_durability_both_ways_and_then_survives_a_destroyed_zone
 
 
 @pytest.mark.thorough
-def test_disks_that_were_declared_regional_before_the_feature_was_raised_lead_regional_topics(tmp_path):
+def test_disks_that_are_declared_regional_lead_regional_topics(tmp_path):
     cluster = ZonedCluster(tmp_path, has_relays=False)
     for broker in cluster.brokers[1:]:
         broker.settings[WAL_SETTING] = "regional"
     with cluster.running():
-        wait_until(lambda: raise_level(cluster), 30, "every broker has reported its features")
         brokers = cluster.api(2).send_request(admin.BROKERS, admin.Brokers).brokers
         assert [(each.wal_kind, each.durability) for each in brokers] == [
             ("disk", "zonal"),

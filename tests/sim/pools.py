@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from random import Random
 
-from automq_broker.contract.durability import DEFAULT_CONFIG, FEATURE, INTERNAL_CONFIG, TOPIC_CONFIG
+from automq_broker.contract.durability import DEFAULT_CONFIG, INTERNAL_CONFIG, TOPIC_CONFIG
 from automq_broker.controller.balancing.pool_mover import PoolMover
 from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.kernel.errors import ClientFault
@@ -41,7 +41,7 @@ class _PoolMember(TransactionalMember):
 
 
 class _Chooser(Client):
-    """An administrator that raises the feature level, changes durabilities, and sometimes kills a broker during the move."""
+    """An administrator that changes durabilities, and sometimes kills a broker during the move."""
 
     async def run(self) -> None:
         """Run until the workload ends."""
@@ -53,9 +53,6 @@ class _Chooser(Client):
         """Make one change, which may never be committed."""
         world = self.scene.world
         state = world.truth.state
-        if FEATURE not in state.configs(ResourceType.BROKER, "features"):
-            await self._set(ResourceType.BROKER, "features", FEATURE, "1")
-            return
         value = self.rng.choice(("regional", "regional", "zonal", "zonal", None))
         if state.topic_ids and self.rng.random() < 0.8:
             await self._set(ResourceType.TOPIC, self.rng.choice(sorted(state.topic_ids)), TOPIC_CONFIG, value)
@@ -84,7 +81,7 @@ class PoolsRun(TransactionRun):
         assert options.cluster is not None
         rng, brokers = Random(f"pools {options.seed}"), options.cluster.brokers
         self._in_bucket = frozenset(rng.sample(range(1, brokers + 1), rng.randint(1, brokers - 1)))
-        cluster = replace(options.cluster, has_disks=True, in_bucket=self._in_bucket, survivors_take_over=None)
+        cluster = replace(options.cluster, has_disks=True, in_bucket=self._in_bucket, survivors_take_over=True)
         super().__init__(replace(options, cluster=cluster), trace)
         self._world.make_member = _PoolMember
         self._world.truth.judges.append(self._judge)
@@ -115,8 +112,6 @@ class PoolsRun(TransactionRun):
     def _is_regional(self, topic: str) -> bool:
         """Whether the manual's rules certainly make the topic regional."""
         state = self._world.truth.state
-        if FEATURE not in state.configs(ResourceType.BROKER, "features"):
-            return False
         cluster = state.configs(ResourceType.BROKER, "")
         value = state.configs(ResourceType.TOPIC, topic).get(TOPIC_CONFIG)
         if value is None and topic in _REGIONAL_BY_DEFAULT:

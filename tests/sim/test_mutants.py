@@ -320,7 +320,7 @@ MUTANTS = {
         (
             Edit(
                 "metadata/durability.py",
-                "return wanted is Durability.ZONAL or not self.is_enabled or self.durability_of(node_id) is Durability.REGIONAL",
+                "return wanted is Durability.ZONAL or self.durability_of(node_id) is Durability.REGIONAL",
                 "return True",
             ),
         ),

@@ -6,8 +6,6 @@ import logging
 
 import pytest
 from automq_broker.controller.active import takeover_attempts, takeover_grants
-from automq_broker.engine.lifecycle.survivor import TakeoverRunner
-from automq_broker.metadata import features, takeovers
 from automq_broker.metadata.rows import NodeStatus
 from automq_broker.ports import BucketUnavailable
 
@@ -374,8 +372,7 @@ def test_survivors_that_have_all_failed_are_tried_in_turn_with_a_backoff():
     play(script, "abc", 165)
 
 
-@pytest.mark.parametrize(("is_reporting", "after_s"), [(True, 30), (False, 60)], ids=["this release", "0.3.0"])
-def test_a_survivor_whose_child_hangs_is_replaced(monkeypatch, is_reporting, after_s):
+def test_a_survivor_whose_child_hangs_is_replaced():
     async def script(world):
         lose_power(world, lost := world.follower())
         await world.until(lambda: world.grants)
@@ -383,12 +380,10 @@ def test_a_survivor_whose_child_hangs_is_replaced(monkeypatch, is_reporting, aft
         while survivor.child is None:
             await asyncio.sleep(0.001)
         freeze(survivor.child)
-        assert after_s - 3 < await world.until(lambda: len(world.grants) == 2, after_s + 5)
+        assert await world.until(lambda: len(world.grants) == 2, 35) > 27
         await world.served_without([lost])
 
-    if not is_reporting:
-        monkeypatch.setattr(TakeoverRunner, "progress", lambda _: None)
-    play(script, "abc", after_s + 25)
+    play(script, "abc", 55)
 
 
 def test_a_broker_that_pauses_only_during_a_bucket_outage_is_not_taken_over():
@@ -405,16 +400,6 @@ def test_a_broker_that_pauses_only_during_a_bucket_outage_is_not_taken_over():
         assert world.truth.takeovers == 0
 
     play(script, "abc", 30)
-
-
-def test_a_cluster_of_an_earlier_release_waits_for_the_operator(monkeypatch):
-    async def script(world):
-        lose_power(world, world.follower())
-        await asyncio.sleep(19)
-        assert world.truth.takeovers == 0
-
-    monkeypatch.setattr(takeovers, "of_new_cluster", features.of_new_cluster)
-    play(script, "abc", 20)
 
 
 def test_a_survivor_gets_one_takeover_at_a_time(monkeypatch):

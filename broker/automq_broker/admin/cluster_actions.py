@@ -63,19 +63,6 @@ class UnknownBroker(ClientFault):
         super().__init__(ErrorCode.BROKER_ID_NOT_REGISTERED, f"no broker {node_id} is registered")
 
 
-async def raise_levels(metadata: Metadata, node_id: int, quorum: Quorum, levels: Mapping[str, int]) -> bool:
-    """Raise feature levels, and return whether any changed. Raises Refused for a level that a broker lacks."""
-    state = metadata.state
-    updates = [features.Update(name, level, features.Direction.UPGRADE) for name, level in levels.items()]
-    try:
-        command = features.change(state, updates, node_id, features.of_others(state, node_id, quorum.features))
-    except ClientFault as fault:
-        raise Refused(str(fault)) from fault
-    if command is not None:
-        await metadata.submit(command)
-    return command is not None
-
-
 class ClusterActions:
     """Carries out the admin API's changes to the cluster, such as draining a broker or authorizing recovery of its WAL."""
 
@@ -265,7 +252,14 @@ class ClusterActions:
 
         Raises Refused for a downgrade, or a level that a broker lacks.
         """
-        if await raise_levels(self._metadata, self._node_id, await self._query_quorum(), request.levels):
+        reported, state = (await self._query_quorum()).features, self._metadata.state
+        updates = [features.Update(name, level, features.Direction.UPGRADE) for name, level in request.levels.items()]
+        try:
+            command = features.change(state, updates, self._node_id, features.of_others(state, self._node_id, reported))
+        except ClientFault as fault:
+            raise Refused(str(fault)) from fault
+        if command is not None:
+            await self._metadata.submit(command)
             levels = ", ".join(f"{name}={level}" for name, level in sorted(request.levels.items()))
             self._decisions.note("features", "all brokers", levels, "asked for by an operator")
         return admin.Features(levels=features.finalized(self._metadata.state))

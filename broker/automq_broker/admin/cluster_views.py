@@ -80,6 +80,7 @@ def cluster(state: State, answered_by: int, controller: admin.Controller) -> adm
         partitions_moving=found.moving,
         recoveries=statuses.count(NodeStatus.RESCUING),
         features_available=features.available(state),
+        features_off=features.still_off(state),
         configs=dict(state.configs(ResourceType.BROKER, "")),
         managed_configs=tuple(sorted(MANAGED_CONFIGS.read(state))),
         capabilities=(

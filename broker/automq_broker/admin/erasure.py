@@ -19,7 +19,6 @@ from automq_broker.contract import admin
 from automq_broker.contract.admin.erasure import EraseRequest, Erasure
 from automq_broker.contract.durability import WalKind
 from automq_broker.contract.restore import RELEASE_COMMAND, Hold
-from automq_broker.controller.config import Quorum
 from automq_broker.engine.erasure import Step, topic_filter
 from automq_broker.engine.point_contents import DeletedRecords
 from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
@@ -27,7 +26,7 @@ from automq_broker.engine.retention.point_gc import PointCollector
 from automq_broker.kernel.errors import NotMine, Refused, Retry
 from automq_broker.kernel.ids import NodeId, ObjectId, StreamId
 from automq_broker.kernel.steps import Steps
-from automq_broker.metadata import durability, features, points, restored, trash
+from automq_broker.metadata import durability, points, restored, trash
 from automq_broker.metadata.commands import CATCH_UP
 from automq_broker.metadata.keyspaces import Point
 from automq_broker.metadata.rows import NO_VOLUME, NodeRow, NodeStatus, ResourceType
@@ -77,7 +76,6 @@ class ClusterErasure:
         deleted_in: Callable[[Point], Awaitable[DeletedRecords]],
         buckets: Sequence[Bucket],
         send: SendStep,
-        query_quorum: Callable[[], Awaitable[Quorum]],
         rng: random.Random,
     ) -> None:
         self._node_id = node_id
@@ -87,7 +85,6 @@ class ClusterErasure:
         self._deleted_in = deleted_in
         self._buckets = buckets
         self._send = send
-        self._query_quorum = query_quorum
         self._rng = rng
         self._runs: dict[UUID, _Run] = {}
         self._waiting: dict[tuple[str, ...], _Run] = {}
@@ -142,14 +139,13 @@ class ClusterErasure:
         run.trashed_names = tuple(each.name for each in islice(trashed.values(), _TOPICS_NAMED))
         held = await run_sliced(_held_topics(self._metadata.state))
         is_cluster_held = restored.is_held(self._metadata.state, Hold.RETENTION)
-        supported = (await self._query_quorum()).features
         nodes, brokers = list(self._metadata.state.nodes.values()), []
         for node in nodes:
             if node.status is NodeStatus.STOPPED:
                 if problem := await self._why_wal_remains(node):
                     run.problems.append(problem)
-            elif problem := _why_unable(node, supported.get(node.node_id)):
-                run.problems.append(problem)
+            elif node.status is not NodeStatus.ACTIVE:
+                run.problems.append(f"broker {node.node_id} is {node.status.name}; try again when it is active")
             else:
                 brokers.append(node.node_id)
         await self._clean(run, brokers)
@@ -287,15 +283,6 @@ async def _has_empty_wal(bucket: Bucket, node_id: NodeId) -> bool:
                 return False
         last = page[-1].key
     return has_claim
-
-
-def _why_unable(node: NodeRow, supported: Collection[str] | None) -> str:
-    """Return why a broker cannot take part, or "". `supported` has the names of its features, if it has reported them."""
-    if node.status is not NodeStatus.ACTIVE:
-        return f"broker {node.node_id} is {node.status.name}; try again when it is active"
-    if supported is not None and features.TOPIC_VERSION not in supported:
-        return f"broker {node.node_id} runs release 0.3.0 or older, which cannot erase; upgrade it"
-    return ""
 
 
 def _leader_epochs(state: State, only: Collection[StreamId] | None) -> Steps[dict[StreamId, int | None]]:

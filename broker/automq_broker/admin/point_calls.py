@@ -40,7 +40,6 @@ _WAIT_S: Final = 1.0
 _QUEUED_MAX: Final = 10
 _RESULTS_MAX: Final = 100
 _CODES: Final[dict[int, str]] = {
-    points.FEATURE_OFF: refusals.FEATURE_OFF,
     points.TOO_MANY: refusals.TOO_MANY_POINTS,
     points.UNKNOWN_POINT: refusals.UNKNOWN_POINT,
 }

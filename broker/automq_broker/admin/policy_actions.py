@@ -125,7 +125,6 @@ async def apply(
     if changed or deleted:
         upserts = {(prefix, request.owner): limits for prefix, limits in changed.items()}
         command = TOPIC_POLICIES.command(upserts, [(prefix, request.owner) for prefix in deleted])
-        topic_policies.check_feature(metadata.state, command)
         if changed:  # ORDER: the controller needs the defaults as soon as it has a policy
             await _store_static_defaults(metadata, configs)
         await metadata.submit(command)

@@ -146,7 +146,7 @@ def _acl(name: str, rule: admin.Rule) -> Acl:
 def _address(host: str) -> str:
     """Normalise an ACL's host as connections report it.
 
-    A CIDR range is rejected: brokers of release 0.3.0 would ignore a deny rule with one.
+    A CIDR range is rejected: ranges need a level of metadata.version that the cluster may lack.
     """
     if host == acls.ANYWHERE:
         return host

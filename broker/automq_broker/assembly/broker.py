@@ -55,6 +55,7 @@ from automq_broker.bucket_client.client import METADATA, ObjectStore
 from automq_broker.contract.takeover import Survivor
 from automq_broker.controller.balancing.balancer import Balancer, BalancerConfig
 from automq_broker.controller.config import Identity as ControlIdentity
+from automq_broker.controller.election.required_levels import raise_required
 from automq_broker.controller.node import MetadataNode
 from automq_broker.controller.ownership import OwnershipCheck, Proofs
 from automq_broker.controller.startup.first_term import FirstTermChecks
@@ -147,7 +148,7 @@ class Broker:
         cost = build_cost(
             self._settings, self._services, self._bucket, self._inter_broker, self._supervisor, self._pages.watch_usage
         )
-        self._pages.serve_erasure(build_erasure(running, self.control, self._inter_broker, self._bucket.wal_bucket))
+        self._pages.serve_erasure(build_erasure(running, self._inter_broker, self._bucket.wal_bucket))
         cut = build_cut(running.engine, self._transactions.coordinators, self._inter_broker)
         self._pages.serve_points(build_points(running, self.control, cut))
         self._pages.serve_broker(
@@ -212,6 +213,7 @@ class Broker:
         self._directory.remember(self.control.state.cluster_id)
         check_known(self.control.state)
         await recognize_wal(self._device, self.control.state, self._settings, is_adopter=False)
+        await raise_required(self.control)
         self._configs = LiveConfigs(self._settings, self.control)
         self._configs.follow(lambda settings: set_level(settings.node.log_level))
         self._configs.follow(lambda settings: self.server.limit_connections(limits(settings)))
@@ -222,7 +224,7 @@ class Broker:
             outside=self._dependencies(),
             metadata=self.control,
             supervisor=self._supervisor,
-            config=with_short_wal(config.engine_config(self._settings), self._settings, self.control.state),
+            config=with_short_wal(config.engine_config(self._settings), self._settings),
             budgets=config.budgets(self._settings),
             topics=topic_settings(self._configs),
         )

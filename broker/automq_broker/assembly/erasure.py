@@ -2,7 +2,6 @@
 
 from automq_broker.admin.erasure import ClusterErasure
 from automq_broker.assembly.inter_broker import InterBroker
-from automq_broker.controller.node import MetadataNode
 from automq_broker.engine.erasure import Step
 from automq_broker.engine.lifecycle.startup import RunningEngine
 from automq_broker.handlers.controller_rpc import ERASE_STEP
@@ -11,9 +10,7 @@ from automq_broker.ports import Bucket, PeerUnavailable
 from automq_broker.wire.apis.k20013_erase_step import EraseStepRequest, EraseStepResponse
 
 
-def build_erasure(
-    running: RunningEngine, control: MetadataNode, others: InterBroker | None, wal_bucket: Bucket | None
-) -> ClusterErasure:
+def build_erasure(running: RunningEngine, others: InterBroker | None, wal_bucket: Bucket | None) -> ClusterErasure:
     """Start the task that runs requested erasures, and return its interface. `others` is None for a single broker."""
     engine = running.engine
 
@@ -41,7 +38,6 @@ def build_erasure(
         deleted_in=engine.point_contents.deleted_records,
         buckets=[each for each in (wal_bucket, engine.outside.bucket) if each is not None],
         send=send,
-        query_quorum=control.quorum,
         rng=engine.outside.rng,
     )
     running.chores.append(engine.supervisor.start("erasure of the cluster", erasure.run()))

@@ -2,7 +2,6 @@
 
 import uuid
 
-from automq_broker.admin.cluster_actions import raise_levels
 from automq_broker.assembly.inter_broker import InterBroker
 from automq_broker.controller.node import MetadataNode
 from automq_broker.engine.engine import Engine
@@ -23,10 +22,6 @@ def build_link_control(
     others: InterBroker | None,
 ) -> LinkControl:
     """Start link control, which stops with `linking`. `others` is None for a single broker."""
-
-    async def raise_feature(name: str, level: int) -> None:
-        await raise_levels(control, engine.node_id, await control.quorum(), {name: level})
-
     headers = HeaderReader(engine, others.request if others else None)
     if others is not None:
         others.register_handler(headers.answer, READ_BATCH_HEADERS)
@@ -38,7 +33,6 @@ def build_link_control(
         read_headers=headers.read,
         default_config=lambda name: effective({}, name, configs),
         new_topic_id=uuid.uuid4,
-        raise_feature=raise_feature,
         transactions_topic_partitions=configs.settings.transactions.state_log_partitions,
         access=Access(configs.settings.access.is_enforced, configs.settings.access.allow_everyone),
     )

@@ -20,7 +20,6 @@ from automq_broker.engine.config import EngineConfig
 from automq_broker.kernel.errors import Bug
 from automq_broker.metadata import takeovers
 from automq_broker.metadata.rows import NodeRow
-from automq_broker.metadata.state import State
 from automq_broker.ports import HelperLost
 from automq_broker.settings import Settings
 
@@ -28,11 +27,11 @@ _UPLOAD_THRESHOLD_BYTES = 64 << 20
 _POLL_S = 1.0
 
 
-def with_short_wal(config: EngineConfig, settings: Settings, state: State) -> EngineConfig:
+def with_short_wal(config: EngineConfig, settings: Settings) -> EngineConfig:
     """Lower the default upload threshold of a WAL that a survivor may take over: partitions wait for its upload."""
     if settings.wal_bucket_uri is None or not settings.inter_broker_listener or settings.bucket.upload_threshold > 0:
         return config
-    if not takeovers.are_on(state, settings.cluster.takeover_enable):
+    if not settings.cluster.takeover_enable:
         return config
     return replace(config, upload_threshold_bytes=min(config.upload_threshold_bytes, _UPLOAD_THRESHOLD_BYTES))
 

@@ -45,12 +45,12 @@ class Load:
     is_draining: bool = False
     lacks_bucket: bool = False
     wal_health: WalHealth | None = None
-    """None for a WAL on a disk, and from release 0.3.0."""
+    """None for a WAL on a disk."""
     takeover: TakeoverProgress | None = None
-    """None from release 0.3.0."""
+    """The progress of the takeover that the broker runs as a survivor."""
     applied_seq: int = 0
     features: Mapping[str, tuple[int, int]] = field(default_factory=dict)
-    """The lowest and highest level that the broker supports for each feature. Empty for releases without feature levels."""
+    """The lowest and highest level that the broker supports for each feature."""
 
 
 NO_LOAD = Load()

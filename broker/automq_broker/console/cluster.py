@@ -141,7 +141,7 @@ class ClusterViews:
 def _newest_failover_report(loads: dict[int, Json | None]) -> Json:
     """Return the newest report of failover readiness that any broker holds, or an empty one.
 
-    The operator sends each report to one broker. Older brokers hold none.
+    The operator sends each report to one broker.
     """
     held: list[Json] = [load["failover"] for load in loads.values() if load and load.get("failover")]
     return min(held, key=lambda each: each["age_s"], default={"ready": [], "gaps": []})

@@ -107,7 +107,7 @@ def _of_load(load: Json) -> Iterator[tuple[str, str]]:
         yield "AutoMQWalNearlyFull", "has a full WAL, which blocks its producers"
     elif load["is_slowing"]:
         yield "AutoMQWalNearlyFull", "is throttling its producers"
-    if resource := load.get("saturated"):  # older brokers do not report it
+    if resource := load.get("saturated"):
         yield "AutoMQBrokerSaturated", f"is at the limit of its {_RESOURCES.get(resource, resource)}"
     if error := load["troubles"]["bucket"]:
         yield "AutoMQBucketTrouble", f"has a problem with the bucket: {error}"

@@ -11,9 +11,7 @@ from automq_broker.contract.admin import Question
 from automq_broker.contract.admin.restore import TopicExpiry
 from automq_broker.contract.admin.trash import PurgeRequest, RestoreRequest
 from automq_broker.contract.trash import HOLD_CONFIG, PROTECTION_CONFIG, RETENTION_CONFIG
-from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.kernel.steps import mapped
-from automq_broker.wire.codes import ErrorCode
 
 
 class Listing(Question):
@@ -37,12 +35,7 @@ class Restore(Trashed):
 
 async def listing(client: Client, request: Listing) -> Json:
     """List the topics in the trash that the user may describe. `retention_ms` is how long a deleted topic would stay."""
-    try:
-        rows = await topics.config_rows(client, trash_resource.PREFIX + (request.topic or ""))
-    except ClientFault as fault:
-        if fault.code == ErrorCode.INVALID_TOPIC_EXCEPTION:
-            raise Refused("the broker is of an older release, which has no trash") from fault
-        raise
+    rows = await topics.config_rows(client, trash_resource.PREFIX + (request.topic or ""))
 
     def described(name: str, value: str | None) -> Json | None:
         topic = trash_resource.parse_entry(name, value)

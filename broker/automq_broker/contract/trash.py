@@ -1,9 +1,7 @@
-"""The names of the trash for deleted topics and of deletion protection: their configs and their feature."""
+"""The names of the trash for deleted topics and of deletion protection, which are configs."""
 
 from typing import Final
 
-FEATURE: Final = "topic.version"
-"""Level 1 enables the trash, deletion protection and topic policies."""
 RETENTION_CONFIG: Final = "automq.trash.retention.ms"
 """How long a deleted topic stays in the trash: a cluster-wide dynamic config, and a topic config that can shorten it."""
 PROTECTION_CONFIG: Final = "automq.deletion.protection"
@@ -13,4 +11,4 @@ HOLD_CONFIG: Final = "automq.retention.hold"
 DEFAULT_RETENTION_MS: Final = 24 * 3_600_000
 """The trash's retention in a cluster that was created with the feature. In older clusters the default is 0."""
 
-__all__ = ["DEFAULT_RETENTION_MS", "FEATURE", "HOLD_CONFIG", "PROTECTION_CONFIG", "RETENTION_CONFIG"]
+__all__ = ["DEFAULT_RETENTION_MS", "HOLD_CONFIG", "PROTECTION_CONFIG", "RETENTION_CONFIG"]

@@ -173,8 +173,8 @@ class ClusterConfig:
     return_s: float = 60.0
     """How long the partitions of a stopped broker wait for its return, once another broker serves."""
 
-    survivors_take_over: bool | None = False
-    """Whether survivors take over WALs in a bucket (automq.takeover.enable). None leaves that to the metadata."""
+    survivors_take_over: bool = False
+    """Whether survivors take over WALs in a bucket (automq.takeover.enable)."""
 
     heartbeat_s: float = 2.0
     """The heartbeat interval (broker.heartbeat.interval.ms)."""

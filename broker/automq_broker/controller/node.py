@@ -32,7 +32,6 @@ from automq_broker.controller.metrics import ControlStatistics, statistics
 from automq_broker.controller.ownership import OwnershipCheck
 from automq_broker.controller.startup.bucket_identity import BucketIdentityCheck
 from automq_broker.kernel.errors import AutomqError, Bug, Retry
-from automq_broker.metadata import takeovers
 from automq_broker.metadata.commands import Command, TakeOverNode
 from automq_broker.metadata.points import AddPoint
 from automq_broker.metadata.queries.duplicate_commands import settle_repeat
@@ -216,7 +215,7 @@ class MetadataNode:
             self._begin_term()
         self._task = asyncio.get_running_loop().create_task(self._run(), name="metadata")
         self._task.add_done_callback(self._ended)
-        if not self._is_alone and self.identity.is_candidate and self.config.survivors_take_over is not False:
+        if not self._is_alone and self.identity.is_candidate and self.config.survivors_take_over:
             marks = liveness_marks.write_marks(self._bucket.bucket, self.identity, self._may_be_taken_for_dead)
             self._start_task("liveness marks", marks)
 
@@ -224,8 +223,6 @@ class MetadataNode:
         if self.role is not Role.FOLLOWER or self._candidate.is_linked:
             return False
         state, own = self.state, self.identity.node_id
-        if not takeovers.are_on(state, self.config.survivors_take_over):
-            return False
         return liveness_marks.is_outside_larger_zone(state, own) and has_wal_in_bucket(state, state.nodes[own])
 
     def leave(self) -> None:
@@ -309,7 +306,7 @@ class MetadataNode:
     @contextlib.asynccontextmanager
     async def _watching_sessions(self, term: Term) -> AsyncIterator[None]:
         tasks = [self._start_task("sessions", self._fence_silent_nodes(term))]
-        if not self._is_alone and self.config.survivors_take_over is not False:
+        if not self._is_alone and self.config.survivors_take_over:
             tasks.append(self._start_task("takeovers", self._takeover_grants(term).run()))
         try:
             yield

@@ -1,8 +1,7 @@
 """Decides which durability a topic wants, and which brokers may lead its partitions.
 
 A broker is regional if its WAL survives the loss of a zone. A regional partition opens only on a regional broker, and
-waits if none serves. A zonal partition belongs on a zonal broker, and uses a regional one if none serves. Below level 1
-of durability.version, every broker may lead every partition.
+waits if none serves. A zonal partition belongs on a zonal broker, and uses a regional one if none serves.
 """
 
 from collections.abc import Collection, Mapping
@@ -19,7 +18,7 @@ from automq_broker.contract.durability import (
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata import features, schemas_topic
-from automq_broker.metadata.commands import RegisterNode
+from automq_broker.metadata.commands import RegisterNode, SetConfigs
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, SHARE_STATE_TOPIC
 from automq_broker.metadata.keyspaces import DURABILITY, RegisteredWal
 from automq_broker.metadata.records import (
@@ -70,7 +69,7 @@ def wal_by_handle(node_id: int, handle: str) -> Wal:
 
 
 def wal_of(state: StateTables, node: NodeRow) -> Wal:
-    """Return what a broker registered about its WAL. Below the feature level, it registered only the volume handle."""
+    """Return what a broker registered about its WAL. An earlier release may have registered only the volume handle."""
     # An entry of another registration is not decoded: a later release may have written it before a rollback.
     is_current = (_UNDECODED.get(state, str(node.node_id)) or "").startswith(f"{node.incarnation_epoch},")
     stated = DURABILITY.get(state, node.node_id) if is_current else None
@@ -91,14 +90,9 @@ class Policy:
         self._registered: dict[tuple[Durability, int, int], bool] = {}
 
     @property
-    def is_enabled(self) -> bool:
-        """Whether the feature level is raised."""
-        return features.is_on(self._state, FEATURE)
-
-    @property
     def is_mixed(self) -> bool:
-        """Whether placement distinguishes brokers: the feature is on, and both zonal and regional ones are registered."""
-        return self.is_enabled and self.has_brokers(Durability.REGIONAL) and self.has_brokers(Durability.ZONAL)
+        """Whether placement distinguishes brokers: both zonal and regional ones are registered."""
+        return self.has_brokers(Durability.REGIONAL) and self.has_brokers(Durability.ZONAL)
 
     def durability_of(self, node_id: int) -> Durability:
         """Return the durability of a broker's WAL. An unknown broker counts as zonal."""
@@ -121,7 +115,7 @@ class Policy:
         """The durability of topics that set none. Unless it is configured, adding zonal brokers never lowers it."""
         if (configured := self._configured(ResourceType.BROKER, "", DEFAULT_CONFIG)) is not None:
             return configured
-        was_regional = self.is_enabled and _FIRST_POOL in DURABILITY.read(self._state)
+        was_regional = _FIRST_POOL in DURABILITY.read(self._state)
         if (was_regional or not self.has_brokers(Durability.ZONAL)) and self.has_brokers(Durability.REGIONAL):
             return Durability.REGIONAL
         return Durability.ZONAL
@@ -130,17 +124,17 @@ class Policy:
         """Return the durability that a topic is to have. The topic need not exist yet."""
         if (configured := self._configured(ResourceType.TOPIC, topic, TOPIC_CONFIG)) is not None:
             return configured
-        if (topic in INTERNAL_TOPICS or schemas_topic.is_owned(self._state, topic)) and self.is_enabled:
+        if topic in INTERNAL_TOPICS or schemas_topic.is_owned(self._state, topic):
             if (configured := self._configured(ResourceType.BROKER, "", INTERNAL_CONFIG)) is not None:
                 return configured
             # Every acknowledgement of a share consumer waits for its state, and losing it only repeats deliveries.
-            if topic != SHARE_STATE_TOPIC and (self._has_regional_pool() or self._has_regional_topic()):
+            if topic != SHARE_STATE_TOPIC and (self.has_regional_pool() or self._has_regional_topic()):
                 return Durability.REGIONAL
         return self.default
 
     def allows(self, node_id: int, wanted: Durability) -> bool:
         """Whether a broker may lead a partition that wants this durability. Every placement obeys this rule."""
-        return wanted is Durability.ZONAL or not self.is_enabled or self.durability_of(node_id) is Durability.REGIONAL
+        return wanted is Durability.ZONAL or self.durability_of(node_id) is Durability.REGIONAL
 
     def may_lead(self, node_id: int, topic: str) -> bool:
         """Whether a broker may lead a partition of this topic. COST: most answers need no look at the other brokers."""
@@ -164,8 +158,6 @@ class Policy:
             if node.status in statuses and node_id != without and self.allows(node_id, wanted)
         ]
         found = [node_id for node_id in usable if not self._is_cordoned(node_id)] or (usable if or_cordoned else [])
-        if not self.is_enabled:
-            return found
         return [node_id for node_id in found if self.durability_of(node_id) is wanted] or found
 
     def check_may_lead(self, node_id: int, topic: str) -> None:
@@ -173,7 +165,7 @@ class Policy:
         if not self.may_lead(node_id, topic):
             raise zonal_broker(node_id, topic)
 
-    def _has_regional_pool(self) -> bool:
+    def has_regional_pool(self) -> bool:
         """Whether an uncordoned regional broker serves or has partitions.
 
         A pool that is down still has its partitions, so they wait for it. A pool that was drained has none.
@@ -202,7 +194,7 @@ class Policy:
 
     def _configured(self, kind: ResourceType, resource: str, name: str) -> Durability | None:
         value = self._state.configs(kind, resource).get(name)
-        return None if value is None or not self.is_enabled else parse(value)
+        return None if value is None else parse(value)
 
 
 def check_configs(state: StateTables, kind: int, resource: str, changed: Mapping[str, str]) -> None:
@@ -219,8 +211,6 @@ def check_configs(state: StateTables, kind: int, resource: str, changed: Mapping
                 "no broker has a regional WAL. Add brokers with a WAL in the bucket or on a regional disk "
                 "(spec.secondPool, or automq up --second-pool)"
             )
-        elif not policy.is_enabled:
-            reason = f"it needs a feature level. Run kafka-features upgrade --feature {FEATURE}=1"
         else:
             continue
         raise ClientFault(ErrorCode.INVALID_CONFIG, f"Invalid value {changed[name]} for configuration {name}: {reason}")
@@ -262,6 +252,16 @@ def registered(state: StateTables, command: RegisterNode, epoch: int) -> tuple[C
         elif _FIRST_POOL in DURABILITY.read(state) and state.nodes:
             deletes = (_FIRST_POOL,)
     return (DURABILITY.record(upserts, deletes),) if upserts or deletes else ()
+
+
+def outdated_default(state: StateTables) -> SetConfigs | None:
+    """Return the command that keeps the default zonal in a cluster that has left its first, regional brokers, or None.
+
+    Earlier releases ignored the first pool below level 1 of durability.version. With it, no topic would have a leader.
+    """
+    if features.is_on(state, FEATURE) or _FIRST_POOL not in DURABILITY.read(state) or Policy(state).has_regional_pool():
+        return None
+    return DURABILITY.command({}, [_FIRST_POOL])
 
 
 def kept_default(older: StateTables) -> tuple[ConfigsChanged, ...]:

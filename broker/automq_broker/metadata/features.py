@@ -1,8 +1,11 @@
 """Finalized feature levels (KIP-584): the formats and protocols that all brokers of a cluster use.
 
-One release learns to read a new format and knows its level. The next release writes it once the level is raised, which
-requires every broker to support it. Changed levels are stored in a keyspace, where every release preserves unknown
-entries. A feature without a stored level is at its first level.
+A level of ours lives for one release. The release that adds it uses it once the upgrade's last step has raised it, which
+needs every broker to support it. The next release lists it in `REQUIRED`, and deletes the code for the level below.
+Kafka's levels stay adjustable, as they are in Kafka.
+
+Changed levels are stored in a keyspace, where every release preserves unknown entries. A feature without a stored level
+is at its first level.
 """
 
 from collections.abc import Mapping, Sequence
@@ -10,17 +13,13 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from automq_broker.contract import durability, trash
-from automq_broker.contract.restore import RELEASE_COMMAND
+from automq_broker.contract import durability
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.configs.group import DEAD_LETTER_TOPIC
-from automq_broker.metadata.configs.topic import SCHEMA_VALIDATION, validated_parts
-from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
-from automq_broker.metadata.keyspaces import ACLS, FEATURE_LEVELS, LINKS, POINTS, RESTORE_HOLDS, TOPIC_POLICIES
+from automq_broker.metadata.keyspaces import ACLS, FEATURE_LEVELS, LINKS
 from automq_broker.metadata.records import ConfigsChanged
 from automq_broker.metadata.rows import NodeStatus, ResourceType
-from automq_broker.metadata.schemas_topic import SCHEMAS_TOPIC
 from automq_broker.metadata.state_tables import StateTables
 from automq_broker.wire.codes import ErrorCode
 
@@ -39,17 +38,16 @@ SHARE_VERSION: Final = "share.version"
 STREAMS_VERSION: Final = "streams.version"
 """Level 1 enables streams groups (KIP-1071)."""
 
-LINK_VERSION: Final = "link.version"
-"""Level 1 enables cluster links. It is raised when the first link is created, so other clusters can go back a release."""
+TOPIC_VERSION: Final = "topic.version"
+"""Level 1 is stored in every cluster that has had a trash."""
 
-TOPIC_VERSION: Final = trash.FEATURE
-"""Level 1 enables the trash for deleted topics, deletion protection and topic policies."""
+_NOT_IN_OLDER_RELEASES: Final = (TOPIC_VERSION, "restore.version", "schema.version")
 
-RESTORE_VERSION: Final = "restore.version"
-"""Level 1 enables restore points. An earlier release would delete their objects."""
+REQUIRED: Final = ("link.version", durability.FEATURE, *_NOT_IN_OLDER_RELEASES)
+"""The features that this release always uses at level 1. `controller.election.required_levels` stores that level.
 
-SCHEMA_VERSION: Final = "schema.version"
-"""Level 1 enables the validation of schema ids. An earlier release would accept every record."""
+They are still reported, because the last release reads their levels and checks which brokers support them.
+"""
 
 CIDR_ACLS_LEVEL: Final = 32
 """The metadata.version from which the host of a new ACL may be a CIDR range (KIP-1276)."""
@@ -58,7 +56,6 @@ UNREGISTER_CONTROLLER_LEVEL: Final = 33
 
 _EPOCH: Final = "epoch"
 _DEAD_LETTERS_LEVEL: Final = 2
-_TOPIC_VERSION_CONFIGS: Final = (trash.RETENTION_CONFIG, trash.PROTECTION_CONFIG, trash.HOLD_CONFIG)
 
 Range = tuple[int, int]
 """The lowest and the highest level that a broker knows."""
@@ -85,31 +82,23 @@ FEATURES: Final[Mapping[str, Feature]] = {
     GROUP_VERSION: Feature(lowest=0, highest=1, first=0),
     SHARE_VERSION: Feature(lowest=0, highest=2, first=0),
     STREAMS_VERSION: Feature(lowest=0, highest=1, first=0),
-    LINK_VERSION: Feature(lowest=0, highest=1, first=0),
-    durability.FEATURE: Feature(lowest=0, highest=1, first=0),
-    TOPIC_VERSION: Feature(lowest=0, highest=1, first=0),
-    RESTORE_VERSION: Feature(lowest=0, highest=1, first=0),
-    SCHEMA_VERSION: Feature(lowest=0, highest=1, first=0),
+    **dict.fromkeys(REQUIRED, Feature(lowest=1, highest=1, first=1)),
 }
 """The features that this release supports. Levels of metadata.version are Kafka's: 7 is 3.3-IV3, 30 is 4.3-IV0, and
 33 is 4.4-IV2.
 """
 
-_OF_REBUILT_CLUSTERS: Final = {TRANSACTION_VERSION: 2, GROUP_VERSION: 1, SHARE_VERSION: 1, STREAMS_VERSION: 1}
-"""The levels of a cluster whose own levels were lost with its metadata. The previous release supports them too."""
-
-_OF_NEW_CLUSTERS: Final = {
-    **_OF_REBUILT_CLUSTERS,
-    SHARE_VERSION: 2,
-    METADATA_VERSION: 33,
-    TOPIC_VERSION: 1,
-    RESTORE_VERSION: 1,
-    SCHEMA_VERSION: 1,
+_ENABLED_BY: Final = {
+    (TRANSACTION_VERSION, 1): "transactions",
+    (TRANSACTION_VERSION, 2): "the protection against hanging transactions",
+    (GROUP_VERSION, 1): "the consumer group protocol",
+    (SHARE_VERSION, 1): "share groups",
+    (SHARE_VERSION, _DEAD_LETTERS_LEVEL): "dead-letter topics",
+    (STREAMS_VERSION, 1): "streams groups",
+    (METADATA_VERSION, CIDR_ACLS_LEVEL): "address ranges in ACLs",
+    (METADATA_VERSION, UNREGISTER_CONTROLLER_LEVEL): "the UnregisterController API",
 }
-"""The levels of a new cluster, which no earlier release has to read. Existing clusters keep theirs until they are raised."""
-
-_RAISED_FOR_USE: Final = frozenset({LINK_VERSION, durability.FEATURE})
-"""The features that are raised only in clusters that use them, so that the others can go back a release."""
+"""What users gain from each level, in the words of the cluster's status. Every feature's highest level has an entry."""
 
 _NOT_HERE: Final = frozenset({"eligible.leader.replicas.version", "kraft.version"})
 """The features of Kafka 4.4 that this release lacks. `kafka-features upgrade --release-version` names them too."""
@@ -137,17 +126,37 @@ class Update:
 
 def of_new_cluster() -> ConfigsChanged:
     """Return the first record of a new cluster, which finalizes levels as `kafka-storage format` does."""
-    return FEATURE_LEVELS.record({**_OF_NEW_CLUSTERS, _EPOCH: 1})
+    return FEATURE_LEVELS.record({**{name: feature.highest for name, feature in FEATURES.items()}, _EPOCH: 1})
 
 
 def of_rebuilt_cluster() -> ConfigsChanged:
-    """Return the record that enables transactions and all group types in metadata that was rebuilt from objects."""
-    return FEATURE_LEVELS.record({**_OF_REBUILT_CLUSTERS, _EPOCH: 1})
+    """Return the record with the levels of a cluster whose own were lost with its metadata.
+
+    The last release supports them too.
+    """
+    levels = {TRANSACTION_VERSION: 2, GROUP_VERSION: 1, SHARE_VERSION: 1, STREAMS_VERSION: 1}
+    return FEATURE_LEVELS.record({**levels, _EPOCH: 1})
 
 
-def turned_on(state: StateTables, name: str) -> ConfigsChanged:
-    """Return the record that raises a feature to level 1 in rebuilt metadata, if objects show that the cluster used it."""
-    return FEATURE_LEVELS.record({name: 1, _EPOCH: epoch(state) + 1})
+def raising_required(state: StateTables) -> SetConfigs | None:
+    """Return the command that stores the required levels, or None if they are stored."""
+    if all(is_on(state, name) for name in REQUIRED):
+        return None
+    return FEATURE_LEVELS.command(_with_required(state))
+
+
+def required_record(state: StateTables) -> ConfigsChanged:
+    """Return the record that stores the required levels in metadata that is built without a controller."""
+    return FEATURE_LEVELS.record(_with_required(state))
+
+
+def _with_required(state: StateTables) -> dict[str, int]:
+    return {**{name: 1 for name in REQUIRED if not is_on(state, name)}, _EPOCH: epoch(state) + 1}
+
+
+def keeps_older_releases_out(state: StateTables) -> bool:
+    """Whether a level is stored at which brokers that are older than the last release refuse to start."""
+    return any(is_on(state, name) for name in _NOT_IN_OLDER_RELEASES)
 
 
 def finalized(state: StateTables) -> dict[str, int]:
@@ -164,11 +173,6 @@ def metadata_version(state: StateTables) -> int:
 def transaction_version(state: StateTables) -> int:
     """Return the level of transaction.version. At 0, transactional clients are refused."""
     return FEATURE_LEVELS.get(state, TRANSACTION_VERSION) or 0
-
-
-def has_checkpoint_fields(state: StateTables) -> bool:
-    """Whether every broker reads version 2 of producer checkpoints, which came with transactions."""
-    return transaction_version(state) > 0
 
 
 def has_had_transactions(state: StateTables) -> bool:
@@ -196,35 +200,8 @@ def check_group_configs(state: StateTables, upserts: Mapping[str, str]) -> None:
         )
 
 
-def check_topic_version_configs(state: StateTables, kind: int, resource: str, changed: Mapping[str, str]) -> None:
-    """Raise ClientFault INVALID_CONFIG if these new values include a trash or protection config that would be ignored."""
-    for name in _TOPIC_VERSION_CONFIGS if kind in (ResourceType.TOPIC, ResourceType.BROKER) else ():
-        if name not in changed:
-            continue
-        if kind == ResourceType.BROKER and resource:
-            reason = "it can be set only for all brokers"
-        elif not is_on(state, TOPIC_VERSION):
-            reason = f"it needs a feature level. Run kafka-features upgrade --feature {TOPIC_VERSION}=1"
-        else:
-            continue
-        raise ClientFault(ErrorCode.INVALID_CONFIG, f"Invalid value {changed[name]} for configuration {name}: {reason}")
-
-
-def check_schema_validation(state: StateTables, topic: str, changed: Mapping[str, str]) -> None:
-    """Raise ClientFault INVALID_CONFIG if these new topic configs turn on schema validation where it cannot work."""
-    if not validated_parts(changed):
-        return
-    if topic in INTERNAL_TOPICS or topic == SCHEMAS_TOPIC:
-        reason = f"cannot be set on {topic}, which the brokers write"
-    elif not is_on(state, SCHEMA_VERSION):
-        reason = f"needs a feature level. Run kafka-features upgrade --feature {SCHEMA_VERSION}=1"
-    else:
-        return
-    raise ClientFault(ErrorCode.INVALID_CONFIG, f"{SCHEMA_VALIDATION.name} {reason}")
-
-
 def is_on(state: StateTables, name: str) -> bool:
-    """Whether a feature that begins at level 0 has a higher one."""
+    """Whether a level above 0 is stored for a feature."""
     return (FEATURE_LEVELS.get(state, name) or 0) > 0
 
 
@@ -275,10 +252,15 @@ def known() -> dict[str, Range]:
 
 
 def available(state: StateTables) -> dict[str, int]:
-    """Return the highest level of each feature that can still be raised, except those that are raised for their first use."""
+    """Return the levels that the upgrade's last step sets: the highest of each feature that is below it."""
     present = finalized(state)
-    lower = {name: feature.highest for name, feature in FEATURES.items() if present[name] < feature.highest}
-    return {name: level for name, level in lower.items() if name not in _RAISED_FOR_USE}
+    return {name: feature.highest for name, feature in FEATURES.items() if present[name] < feature.highest}
+
+
+def still_off(state: StateTables) -> tuple[str, ...]:
+    """Return the protections and functions that stay off until the `available` levels are set."""
+    present = finalized(state)
+    return tuple(what for (name, level), what in _ENABLED_BY.items() if present[name] < level)
 
 
 def of_others(
@@ -315,12 +297,6 @@ def _refusal(update: Update, present: int, brokers: Sequence[_BrokerLevels]) -> 
 
 def _still_used(state: StateTables, update: Update) -> str | None:
     """Return a message if the update turns off a feature that the cluster's links, configs or ACLs need."""
-    if update.name == durability.FEATURE and not update.level and (used := _durability_configs(state)):
-        return (
-            f"Invalid update version 0 for feature {update.name}. Delete these configs first: {', '.join(used[:10])}."
-        )
-    if not update.level and update.name in _USES and (advice := _USES[update.name](state)):
-        return f"Invalid update version 0 for feature {update.name}. {advice}"
     if update.name == SHARE_VERSION and update.level < _DEAD_LETTERS_LEVEL and (used := _dead_letter_groups(state)):
         return (
             f"Invalid update version {update.level} for feature {update.name}. Delete {DEAD_LETTER_TOPIC} of these "
@@ -333,51 +309,9 @@ def _still_used(state: StateTables, update: Update) -> str | None:
             f"{', '.join(used[:10])}."
         )
     names = sorted(LINKS.read(state))
-    if names and not update.level and update.name in (LINK_VERSION, TRANSACTION_VERSION):
+    if names and not update.level and update.name == TRANSACTION_VERSION:
         return f"Invalid update version 0 for feature {update.name}. Delete these links first: {', '.join(names)}."
     return None
-
-
-def _topic_version_use(state: StateTables) -> str | None:
-    """Return what must be done before topic.version can be lowered, or None."""
-    if state.trash:
-        return f"Purge the trash first: automq topic trash lists its {len(state.trash)} topics."
-    if prefixes := sorted({f"'{prefix}'" for prefix, _ in TOPIC_POLICIES.read(state)}):
-        return f"Delete the topic policies for these prefixes first: {', '.join(prefixes[:10])}."
-    used = sorted(
-        f"{config} of {name or 'the cluster'}"
-        for (kind, name), configs in state.config_rows.items()
-        if kind == ResourceType.TOPIC or (kind == ResourceType.BROKER and not name)
-        for config in _TOPIC_VERSION_CONFIGS
-        if config in configs
-    )
-    return f"Delete these configs first (automq topic release ends a hold): {', '.join(used[:10])}." if used else None
-
-
-def _restore_version_use(state: StateTables) -> str | None:
-    """Return what must be done before restore.version can be lowered, or None."""
-    if RESTORE_HOLDS.read(state):
-        return f"Run `{RELEASE_COMMAND}` first."
-    if numbers := sorted(POINTS.read(state)):
-        return f"Delete these restore points first: {', '.join(map(str, numbers[:10]))}."
-    return "The objects of deleted restore points are being released. Try again later." if state.pinned else None
-
-
-def _schema_version_use(state: StateTables) -> str | None:
-    """Return what must be done before schema.version can be lowered, or None."""
-    used = sorted(
-        name
-        for (kind, name), configs in state.config_rows.items()
-        if kind == ResourceType.TOPIC and validated_parts(configs)
-    )
-    return f"Delete {SCHEMA_VALIDATION.name} of these topics first: {', '.join(used[:10])}." if used else None
-
-
-_USES: Final = {
-    TOPIC_VERSION: _topic_version_use,
-    RESTORE_VERSION: _restore_version_use,
-    SCHEMA_VERSION: _schema_version_use,
-}
 
 
 def _dead_letter_groups(state: StateTables) -> list[str]:
@@ -386,15 +320,6 @@ def _dead_letter_groups(state: StateTables) -> list[str]:
         for (kind, name), configs in state.config_rows.items()
         if kind == ResourceType.GROUP and configs.get(DEAD_LETTER_TOPIC, "").strip()
     )
-
-
-def _durability_configs(state: StateTables) -> list[str]:
-    cluster = state.configs(ResourceType.BROKER, "")
-    topics = (name for name in state.topic_ids if durability.TOPIC_CONFIG in state.configs(ResourceType.TOPIC, name))
-    return [
-        *(name for name in (durability.DEFAULT_CONFIG, durability.INTERNAL_CONFIG) if name in cluster),
-        *(f"{durability.TOPIC_CONFIG} of {name}" for name in sorted(topics)),
-    ]
 
 
 _LOSSES: Final = {

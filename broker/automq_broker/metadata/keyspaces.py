@@ -161,10 +161,10 @@ ZONAL_VOLUMES: Final = _declare("zonal-volumes", key=INTEGER, value=TEXT)
 """The handle of each WAL that is declared regional, but whose volume cannot leave its zone, by node id."""
 
 TAKEOVERS: Final = _declare("takeovers", key=TEXT, value=_BOOLEAN)
-"""The kinds of takeover that the cluster has had from its start. See `takeovers`."""
+"""Written by earlier releases, and no longer read. The name stays taken."""
 
 TRASH_DEFAULTS: Final = _declare("trash", key=TEXT, value=INTEGER)
-"""Under `retention.ms`, the trash's default retention in a cluster that was created with the trash. See `trash`."""
+"""Under `retention.ms`, the trash's default retention, which only the last release reads. See `trash`."""
 
 FORMER_TOPIC_IDS: Final = _declare("former-topic-ids", key=_UUID, value=_UUID)
 """The current id of each topic that was restored under another name, by each id that it had before."""

@@ -3,9 +3,6 @@
 A link copies topics from another Kafka cluster, the source, with the same offsets. Links and their other state are
 stored in `keyspaces`. A linked topic's row is a hidden config of that topic, so it is deleted with the topic.
 `control.links` has the rules of the commands.
-
-Nothing is stored before the feature `link.version` is raised, because an older release would accept writes to a linked
-topic.
 """
 
 from collections.abc import Iterable, Mapping
@@ -147,7 +144,7 @@ class PutLink(Command[None]):
     """Asks the controller to create or change a link.
 
     `link.version` must be the stored version + 1, and 1 for a new link; otherwise the command raises NotMine. It raises
-    Refused while `link.version` is off, and ClientFault for an invalid name or pattern. A repeat succeeds.
+    ClientFault for an invalid name or pattern. A repeat succeeds.
     """
 
     link: Link

@@ -26,7 +26,6 @@ UNCONFIRMED_MS: Final = 600_000
 """The age at which an unconfirmed point is abandoned."""
 UNCONDITIONALLY: Final = -1
 
-FEATURE_OFF: Final = ErrorCode.UNSUPPORTED_VERSION
 TOO_MANY: Final = ErrorCode.POLICY_VIOLATION
 UNKNOWN_POINT: Final = ErrorCode.RESOURCE_NOT_FOUND
 """The codes of the ClientFaults that refuse the commands."""
@@ -37,7 +36,7 @@ _IDS_PER_STEP: Final = 2_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AddPoint(Command[None]):
-    """Asks the controller to add an unconfirmed point, and to pin all live objects. Raises FEATURE_OFF or TOO_MANY.
+    """Asks the controller to add an unconfirmed point, and to pin all live objects. Raises TOO_MANY.
 
     Send it through `MetadataNode.add_point`, which also returns the snapshot. A repeat changes nothing.
     """

@@ -10,6 +10,8 @@ from typing import Final
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.commands import SetConfigs
+from automq_broker.metadata.configs.topic import SCHEMA_VALIDATION, validated_parts
+from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 from automq_broker.metadata.keyspaces import SCHEMA_LOSSES, SCHEMA_REGISTRIES
 from automq_broker.metadata.records import ConfigsChanged
 from automq_broker.metadata.state_tables import StateTables
@@ -73,3 +75,11 @@ def wal_lost(state: StateTables, lost: Iterable[Stream]) -> tuple[ConfigsChanged
 def deleted(name: str, now_ms: int) -> tuple[ConfigsChanged, ...]:
     """Return the records that count a topic's deletion as a loss, if it is `_schemas`. Other topics still carry its ids."""
     return (SCHEMA_LOSSES.record({DATA_LOST_MS: now_ms}),) if name == SCHEMAS_TOPIC else ()
+
+
+def check_validation(topic: str, changed: Mapping[str, str]) -> None:
+    """Raise ClientFault INVALID_CONFIG if these new configs turn on schema validation in a topic that the brokers write."""
+    if validated_parts(changed) and (topic in INTERNAL_TOPICS or topic == SCHEMAS_TOPIC):
+        raise ClientFault(
+            ErrorCode.INVALID_CONFIG, f"{SCHEMA_VALIDATION.name} cannot be set on {topic}, which the brokers write"
+        )

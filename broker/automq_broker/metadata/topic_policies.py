@@ -9,9 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from automq_broker.kernel.errors import ClientFault, Refused
-from automq_broker.metadata import features
-from automq_broker.metadata.commands import SetConfigs
+from automq_broker.kernel.errors import ClientFault
 from automq_broker.metadata.configs.topic import TOPIC_CONFIGS
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 from automq_broker.metadata.keyspaces import STATIC_TOPIC_DEFAULTS, TOPIC_POLICIES, TopicLimits
@@ -71,15 +69,6 @@ def _by_prefix(stored: tuple[tuple[str, str], ...]) -> Mapping[str, Sequence[Top
     for (prefix, owner), text in sorted((TOPIC_POLICIES.key.decode(key), text) for key, text in stored):
         found.setdefault(prefix, []).append(TopicPolicy(prefix, owner, TOPIC_POLICIES.value.decode(text)))
     return found
-
-
-def check_feature(state: StateTables, command: SetConfigs) -> None:
-    """Raise Refused if the command stores a policy that an older broker would ignore."""
-    is_policy = (command.resource_type, command.resource_name) == TOPIC_POLICIES.resource
-    if is_policy and command.upserts and not features.is_on(state, features.TOPIC_VERSION):
-        raise Refused(
-            f"topic policies need a feature level. Run kafka-features upgrade --feature {features.TOPIC_VERSION}=1"
-        )
 
 
 def check_partitions(state: StateTables, name: str, added: int, replaced: int = 0) -> None:

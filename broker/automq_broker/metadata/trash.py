@@ -14,10 +14,11 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from automq_broker.contract.trash import DEFAULT_RETENTION_MS, HOLD_CONFIG, RETENTION_CONFIG
+from automq_broker.contract.trash import DEFAULT_RETENTION_MS, HOLD_CONFIG, PROTECTION_CONFIG, RETENTION_CONFIG
+from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps
-from automq_broker.metadata import features, links
-from automq_broker.metadata.commands import CloseStream, Command
+from automq_broker.metadata import links
+from automq_broker.metadata.commands import CloseStream, Command, SetConfigs
 from automq_broker.metadata.configs.values import LONG_MAX
 from automq_broker.metadata.keyspaces import FORMER_TOPIC_IDS, TRASH_DEFAULTS
 from automq_broker.metadata.records import ConfigsChanged, Record, StreamsAssigned, TopicRemoved, TopicTrashed
@@ -43,7 +44,7 @@ EPOCHS_LEFT_TO_PURGED: Final = 100
 It is far below `rebuild.EPOCH_MARGIN`, so that a restore is not taken for a rescue.
 """
 
-_DEFAULT_RETENTION: Final = "retention.ms"
+_DEFAULTS: Final = {"retention.ms": DEFAULT_RETENTION_MS}
 _TOPIC_COST, _STREAMS_PER_STEP = 10, 100
 
 _EPOCHS_LEFT_TO_TRASHED: Final = 10
@@ -108,16 +109,29 @@ class TrashEntry(NamedTuple):
 
 
 def of_new_cluster() -> ConfigsChanged:
-    """Return the record that turns the trash on by default in a new cluster."""
-    return TRASH_DEFAULTS.record({_DEFAULT_RETENTION: DEFAULT_RETENTION_MS})
+    """Return the record that stores the default retention. The last release has no trash by default without it."""
+    return TRASH_DEFAULTS.record(_DEFAULTS)
+
+
+def missing_default(state: StateTables) -> SetConfigs | None:
+    """Return the command that stores the same in an existing cluster, or None if it is stored."""
+    return None if TRASH_DEFAULTS.read(state) else TRASH_DEFAULTS.command(_DEFAULTS)
 
 
 def cluster_retention_ms(state: StateTables) -> int:
     """Return how long deleted topics stay in the trash, unless their own config is shorter. 0 means that it is off."""
-    if not features.is_on(state, features.TOPIC_VERSION):
-        return 0
     configured = _number(state.configs(ResourceType.BROKER, ""), RETENTION_CONFIG)
-    return (TRASH_DEFAULTS.get(state, _DEFAULT_RETENTION) or 0) if configured is None else configured
+    return DEFAULT_RETENTION_MS if configured is None else configured
+
+
+def check_configs(kind: int, resource: str, changed: Mapping[str, str]) -> None:
+    """Raise ClientFault INVALID_CONFIG if these new values set a config of the trash for one broker, which ignores it."""
+    for name in (RETENTION_CONFIG, PROTECTION_CONFIG, HOLD_CONFIG) if kind == ResourceType.BROKER and resource else ():
+        if name in changed:
+            raise ClientFault(
+                ErrorCode.INVALID_CONFIG,
+                f"Invalid value {changed[name]} for configuration {name}: it can be set only for all brokers",
+            )
 
 
 def retention_ms(state: StateTables, topic: Topic) -> int:

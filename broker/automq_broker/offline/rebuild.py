@@ -162,9 +162,8 @@ async def build(bucket: Bucket, plan: RescuePlan, filled: list[_Filled], now_ms:
     )
     if plan.has_new_levels:
         state.replay(features.of_rebuilt_cluster())
-    if plan.has_trash and not features.is_on(state, features.TOPIC_VERSION):
-        state.replay(features.turned_on(state, features.TOPIC_VERSION))
-        state.replay(trash.of_new_cluster())
+    state.replay(features.required_record(state))
+    state.replay(trash.of_new_cluster())
     keep_points(state, plan.points, now_ms)
     for default in durability.kept_default(plan.older) if plan.older else ():
         state.replay(default)

@@ -98,8 +98,6 @@ class RescuePlan:
     next_object_id: int
     has_new_levels: bool = False
     """Whether features get the levels of a new cluster. Otherwise no coordinator would end the open transactions."""
-    has_trash: bool = False
-    """Whether the cluster had the feature level of the trash, which the new metadata then needs too."""
     points: Sequence[FoundPoint] = ()
 
     def places(self) -> dict[StreamId, tuple[PlannedTopic, int]]:

@@ -78,7 +78,6 @@ class _Planner:
         named = cluster_id or (survey.head.head.cluster_id if survey.head and survey.head.head else None)
         self._new_ids = iter(new_ids)
         names = CurrentNames(survey, named, self._new_ids, now_ms)
-        self._has_trash = names.has_trash
         self._survey = survey = names.survey
         self._older = None if survey.older is None else survey.older.state
         self._node_id = node_id
@@ -140,7 +139,6 @@ class _Planner:
             next_stream_id=self._fresh_stream_id,
             next_object_id=self._next_object_id() + ID_MARGIN,
             has_new_levels=has_new_levels,
-            has_trash=self._has_trash,
             points=self._survey.points,
         )
 

@@ -8,7 +8,7 @@ from uuid import UUID
 
 from automq_broker.kernel.errors import Corrupt
 from automq_broker.kernel.steps import finish
-from automq_broker.metadata import features, points
+from automq_broker.metadata import points
 from automq_broker.metadata.keyspaces import POINTS, Point
 from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import PinnedObjects
@@ -98,8 +98,6 @@ def keep_points(state: State, found: Sequence[FoundPoint], now_ms: int) -> None:
     if rows:
         state.replay(points.number_used(max(points.last_number(state), *rows)))
         state.next_object_id = max(state.next_object_id, next_object_id)
-        if not features.is_on(state, features.RESTORE_VERSION):
-            state.replay(features.turned_on(state, features.RESTORE_VERSION))
     for object_id, (first, last, size) in _users(found).items():
         if object_id not in state.object_entries:
             state.pinned.setdefault((first, last), PinnedObjects()).add((object_id,), (size,))

@@ -41,7 +41,7 @@ class TableVersion(IntEnum):
     """
 
     V1 = 1
-    """The tables of release d1614fb7."""
+    """The tables of release 0.2.0."""
 
     V2 = 2
     """All new tables."""

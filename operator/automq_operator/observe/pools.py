@@ -52,7 +52,7 @@ def _location(wal: Wal) -> tuple[object, ...]:
 
 
 def _may_start(snapshot: Snapshot, spec: AutoMQClusterSpec) -> bool:
-    """Whether the second pool may have brokers. Below the feature level they would get partitions of any topic."""
+    """Whether the second pool may have brokers. Under the last release they might get partitions of any topic."""
     pools = {pool_of(each) for each in (*snapshot.stateful_sets, *snapshot.pods)}
     is_alone = not spec.brokers.replicas and not snapshot.pods
     return snapshot.is_durability_enabled or Pool.SECOND in pools or is_alone
@@ -91,12 +91,6 @@ def is_durability_enabled(metadata: Metadata | None) -> bool:
     return metadata is not None and metadata.cluster.durability is not None and metadata.cluster.durability.is_enabled
 
 
-def features_needed(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> dict[str, int]:
-    """Return the feature level that a second pool or a declared durability needs, if it can be raised and is not yet."""
-    can_raise = metadata is not None and not is_durability_enabled(metadata)
-    return {durability.FEATURE: 1} if can_raise and _uses_durability(snapshot, cluster) else {}
-
-
 def _uses_durability(snapshot: Snapshot, cluster: Cluster) -> bool:
     has_pool = "secondPool" in snapshot.resource["spec"] or cluster.has_regional_volumes
     return has_pool or any(each in cluster.spec.brokers.config for each in _CONFIGS)
@@ -127,7 +121,7 @@ def problem(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> 
     if metadata is None or not _uses_durability(snapshot, cluster):
         return ""
     if not is_durability_enabled(metadata):
-        return f"FeaturePending: the operator raises {durability.FEATURE} once all brokers serve on the same release"
+        return "BrokersTooOld: the brokers do not place topics by durability yet; set spec.version to this release"
     given, running = snapshot.resource["spec"].get("secondPool"), cluster.spec.second_pool
     if given is not None and running is not None and _location(Wal(**given.get("wal", {}))) != _location(running.wal):
         return (

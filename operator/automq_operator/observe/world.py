@@ -121,7 +121,8 @@ def world_of(
         returned_hosts=returned_hosts(snapshot.nodes),
         adopters=tuple(each for each in adopters if each is not None),
         loads=loads,
-        features_due=_features_due(snapshot, metadata, cluster),
+        features_due=_features_due(metadata, cluster),
+        features_off=metadata.cluster.features_off if metadata else (),
         configs=_in_force(metadata),
         configs_managed=managed,
         configs_wanted=tuple(configs.items()),
@@ -298,11 +299,10 @@ def _is_template_applied(snapshot: Snapshot, cluster: Cluster) -> bool:
     return all(each["metadata"].get("annotations", {}).get(names.REVISION) == wanted for each in templates)
 
 
-def _features_due(snapshot: Snapshot, metadata: Metadata | None, cluster: Cluster) -> tuple[tuple[str, int], ...]:
-    due = pools.features_needed(snapshot, cluster, metadata)
-    if metadata is not None and cluster.spec.feature_upgrades == "Automatic":
-        due |= metadata.cluster.features_available
-    return tuple(sorted(due.items()))
+def _features_due(metadata: Metadata | None, cluster: Cluster) -> tuple[tuple[str, int], ...]:
+    if metadata is None or cluster.spec.feature_upgrades != "Automatic":
+        return ()
+    return tuple(sorted(metadata.cluster.features_available.items()))
 
 
 def _durability(metadata: Metadata | None) -> Durability | None:

@@ -11,7 +11,7 @@ from automq_operator.gates import ROLLOUT_HALTED, SCALING_LIMITED
 from automq_operator.persisted_state import Recovery
 from automq_operator.report.remedies import awaiting_proof, how_to_untaint
 from automq_operator.report.serving import not_serving, offline_partitions, why_not
-from automq_operator.steps import RaiseFeatures, SetConfigs, SetTopicPolicies, Step, StepFailure, node_of
+from automq_operator.steps import SetConfigs, SetTopicPolicies, Step, StepFailure, node_of
 from automq_operator.world import Status, World
 
 FENCING_PENDING: Final = "FencingPending"
@@ -57,6 +57,7 @@ def conditions(world: World, planned: Plan, failures: Mapping[Step, StepFailure]
         *_topic_policies_ready(world, failures),
         *_backup_overdue(world),
         *_failover_ready(world),
+        *_upgrade_pending(world),
     ]
 
 
@@ -103,6 +104,14 @@ def _failover_ready(world: World) -> list[ConditionValue]:
     return [ConditionValue(FAILOVER_READY, False, readiness.gaps[0].reason.value, message)]
 
 
+def _upgrade_pending(world: World) -> list[ConditionValue]:
+    """Return the UpgradePending condition while something waits for the upgrade's last step."""
+    if not world.features_off or world.is_deleting:
+        return []
+    when = "the rollout has ended" if world.features_due else "spec.featureUpgrades is Automatic"
+    return [ConditionValue("UpgradePending", True, "FeaturesOff", f"off until {when}: {', '.join(world.features_off)}")]
+
+
 def _why_paused(world: World) -> str:
     return names.BROKERS_TOO_OLD if world.has_old_brokers else "Held"
 
@@ -124,10 +133,6 @@ def _ready(world: World, planned: Plan, down: list[int], available: ConditionVal
         return ConditionValue("Ready", False, _why_paused(world), world.pause_reason)
     reason, _, cause = world.cluster_mismatch.partition(": ")
     if reason == names.ANOTHER_CLUSTER or (reason and down):
-        return ConditionValue("Ready", False, reason, cause)
-    if not down and world.pool_problem and any(isinstance(each, RaiseFeatures) for each in planned.steps):
-        # The second pool follows in the next reconcile. Those who wait for Ready expect it to be there.
-        reason, _, cause = world.pool_problem.partition(": ")
         return ConditionValue("Ready", False, reason, cause)
     if world.is_metadata_known and not down:
         return ConditionValue("Ready", True, "AllServe", f"{len(world.slots)} brokers serve")

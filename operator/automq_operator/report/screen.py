@@ -64,7 +64,7 @@ class _Readiness:
         """Return the line that says so if all brokers have just become ready, or else None."""
         if not _all_run(world):
             self._all_serve = False
-        elif not self._all_serve and _all_are_ready(world) and not world.features_due:
+        elif not self._all_serve and _all_are_ready(world):
             self._all_serve = True
             return f"{len(world.slots)} of {len(world.slots)} brokers serve"
         return None

@@ -38,10 +38,10 @@ class AutoMQClusterSpec(Part):
     image_pull_policy: Literal["Always", "IfNotPresent", "Never"] = "IfNotPresent"
     """Image pull policy, as in a pod spec. The default image, automq/broker without a registry, always uses Never."""
     feature_upgrades: Literal["Manual", "Automatic"] = "Manual"
-    """Automatic: after a rollout, the operator raises the feature levels to those of the new release, as `kafka-features
-    upgrade` does. You then cannot roll back to the previous release.
+    """Automatic: after a rollout, the operator raises all feature levels to those of the new release. You then cannot
+    roll back to a release that lacks one of them.
 
-    Manual: feature levels stay unchanged, so a rollback remains possible.
+    Manual: a rollback remains possible, and the condition UpgradePending lists what is still off.
     """
     brokers: Brokers = Brokers()
     """The number of brokers, and their resources, settings and pod template."""
@@ -65,8 +65,7 @@ class AutoMQClusterSpec(Part):
     """More brokers, with the other type of WAL, so that each topic can choose its durability. brokers, wal and
     autoscaling describe the first pool, on which kubectl scale and HPAs act.
 
-    Adding it restarts no broker, and raises the feature level durability.version, which earlier releases cannot read.
-    Removing it drains its brokers, unless topics need them.
+    Adding it restarts no broker. Removing it drains its brokers, unless topics need them.
     """
     storage: Storage
     """The bucket that stores the cluster's records and metadata."""
@@ -116,7 +115,7 @@ class AutoMQClusterSpec(Part):
         ]
         | None
     ) = None
-    """Limits on topics by name prefix, for all clients. They need the feature level topic.version 1.
+    """Limits on topics by name prefix, for all clients.
 
     Policies that were set by command apply as well. Existing topics are never changed: the condition
     TopicPoliciesReady reports those that exceed a limit. A change restarts no broker.
@@ -129,7 +128,7 @@ class AutoMQClusterSpec(Part):
     If unset, no worker runs, and existing tables stay. A change restarts no broker.
     """
     backup: Backup | None = None
-    """Scheduled backups, which a CronJob takes. They need the feature level restore.version 1.
+    """Scheduled backups, which a CronJob takes.
 
     Removing it keeps the existing backups. A change restarts no broker.
     """

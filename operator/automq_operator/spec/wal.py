@@ -41,8 +41,7 @@ class Wal(Part):
     """regional declares that the StorageClass replicates each write across zones, as Azure's ZRS disks and Google's
     regional disks do. The pool's brokers then count as regional. If unset, volumes are zonal.
 
-    It cannot be changed, and regional raises the feature level durability.version. The condition FailoverReady reports
-    a volume that contradicts it.
+    It cannot be changed. The condition FailoverReady reports a volume that contradicts it.
     """
     size: Annotated[str, Field(pattern=r"^[1-9][0-9]*(Gi|Ti)$")] = "10Gi"
     """Size of each volume. A larger WAL outlasts a longer bucket outage. It can only grow, and the StorageClass must allow

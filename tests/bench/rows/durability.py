@@ -14,7 +14,7 @@ from itertools import pairwise
 from unittest import mock
 
 from automq_broker.contract import admin
-from automq_broker.contract.durability import FEATURE, INTERNAL_CONFIG, TOPIC_CONFIG, Durability
+from automq_broker.contract.durability import INTERNAL_CONFIG, TOPIC_CONFIG, Durability
 from bench.cluster import Cluster, cluster_of
 from bench.delayed_s3 import ENVIRONMENT, delayed_s3
 from bench.lanes import Bench, wait_zeroed
@@ -126,7 +126,6 @@ def _streams_row(guarantee: str, without: Samples, with_pool: Samples) -> Row:
 def _add_regional_pool(cluster: Cluster) -> None:
     """Start the regional brokers, and wait until all three internal topics are regional."""
     api = cluster.api(1)
-    api.send_request(admin.FEATURES, admin.Features, admin.FeaturesRequest(levels={FEATURE: 1}))
     for broker in cluster.brokers[3:]:
         broker.settings["s3.wal.path"] = "s3"
         broker.start(_PATIENCE_S)

@@ -64,7 +64,7 @@ class LinkWorld:
     async def link(self, configs=None, state=TopicState.FOLLOWING, **settings):
         """Create the link, and create or adopt its topic."""
         control = self.cluster.control
-        levels = {features.LINK_VERSION: "1", features.TRANSACTION_VERSION: "2"}
+        levels = {features.TRANSACTION_VERSION: "2"}
         await control.submit(SetConfigs(resource_type=ResourceType.BROKER, resource_name="features", upserts=levels))
         settings = {"source_cluster_id": self.source.cluster_id, "topics": ("t.*",), **settings}
         await control.submit(links.PutLink(link=Link(name="old", bootstrap="old:9092", version=1, **settings)))

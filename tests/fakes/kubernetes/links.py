@@ -56,7 +56,6 @@ class Links(EntityFixture):
             read_headers=None,
             default_config=lambda _: "",
             new_topic_id=uuid.uuid4,
-            raise_feature=self._raise_feature,
             transactions_topic_partitions=1,
         )
         self.control = LinkControl(self.context, lambda _, work: asyncio.create_task(work))
@@ -148,9 +147,6 @@ class Links(EntityFixture):
             )
             for name in self.source.topics
         ]
-
-    async def _raise_feature(self, name, level):
-        self._set(ResourceType.BROKER, "features", name, str(level))
 
     def _set(self, kind, name, key, value):
         self.meta.do(SetConfigs(resource_type=kind, resource_name=name, upserts={key: value}))

@@ -110,7 +110,7 @@ class KubeWorld:
     configs: dict[str, str] | None = field(default_factory=dict)
     """Dynamic configs of all brokers, or None for brokers that cannot report them."""
     features_available: dict[str, int] = field(default_factory=dict)
-    is_durability_enabled: bool = False
+    is_durability_enabled: bool = True
     has_regional_topics: bool = False
     """Whether some topic sets automq.durability=regional."""
     scalings: list[tuple[int, int, str]] | None = field(default_factory=list)
@@ -538,6 +538,7 @@ class Brokers:
             configs=self.world.configs,
             managed_configs=self.world.managed_configs,
             features_available=self.world.features_available,
+            features_off=tuple(self.world.features_available),
             restored_from=None if is_elsewhere else self.world.restored_from,
             capabilities=() if self.world.is_old(self.world.pod(node_id)) else _CAPABILITIES,
             durability=self._durability(),
@@ -615,7 +616,6 @@ class Brokers:
             if silent:
                 raise RefusedError(f"Broker {silent[0]} does not support this feature.")
             self.world.features_available = dict(self.world.features_available.items() - question.levels.items())
-            self.world.is_durability_enabled |= durability.FEATURE in question.levels
             return model(levels=question.levels)
         if call is admin.RELEASE_CLUSTER_HOLDS:
             assert self.world.restored_from is not None

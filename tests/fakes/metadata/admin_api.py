@@ -111,7 +111,6 @@ def _serve(
         deleted_in=_nothing_deleted,
         buckets=[],
         send=_nothing_to_erase,
-        query_quorum=_quorum,
         rng=rng,
     )
     api.serve_erasure(erasure)

@@ -3,12 +3,9 @@
 import asyncio
 import uuid
 
-from automq_broker.admin.cluster_actions import raise_levels
-from automq_broker.controller.config import Quorum
 from automq_broker.link.control.context import Context
 from automq_broker.link.control.service import LinkControl
 from automq_broker.link.rules.groups import GroupReport
-from automq_broker.metadata import features
 from automq_broker.metadata.configs.topic import TOPIC_CONFIGS
 from fakes.source import FakeSources
 
@@ -42,16 +39,8 @@ class NoGroups:
         pass
 
 
-def link_control_of(metadata, clock, leaders, *, read_headers=None, start_task=None, old_brokers=(), **parts):
-    """Return link control, without starting its loop. `old_brokers` run a release that reports no feature levels.
-
-    `parts` replace fields of the `Context`.
-    """
-
-    async def raise_feature(name, level):
-        reported = {node_id: features.known() for node_id in metadata.state.nodes if node_id not in old_brokers}
-        await raise_levels(metadata, 1, Quorum(leader_id=1, epoch=1, seq=0, features=reported), {name: level})
-
+def link_control_of(metadata, clock, leaders, *, read_headers=None, start_task=None, **parts):
+    """Return link control, without starting its loop. `parts` replace fields of the `Context`."""
     context = Context(
         metadata=metadata,
         clock=clock,
@@ -59,7 +48,6 @@ def link_control_of(metadata, clock, leaders, *, read_headers=None, start_task=N
         read_headers=read_headers,
         default_config=lambda name: TOPIC_CONFIGS[name].default,
         new_topic_id=uuid.uuid4,
-        raise_feature=raise_feature,
         transactions_topic_partitions=1,
         **{"groups": NoGroups(), **parts},
     )

@@ -10,11 +10,12 @@ from uuid import UUID
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, ObjectId, Offset, StreamEpoch, StreamId
 from automq_broker.kernel.steps import finish
 from automq_broker.metadata import commands, trash
-from automq_broker.metadata.commands import Command
+from automq_broker.metadata.commands import Command, DeleteTopic
 from automq_broker.metadata.invariants import check_draft, findings
 from automq_broker.metadata.records import Record
 from automq_broker.metadata.rows import NO_VOLUME, ObjectRow, RangeRow, ResourceType, TopicRow, Volume
 from automq_broker.metadata.state import State
+from automq_broker.metadata.trash import PurgeTopic
 
 R = TypeVar("R")
 
@@ -36,6 +37,12 @@ class MetaWorld:
         self._count = 0
         for node_id in range(nodes):
             self.start(node_id)
+
+    def delete_for_good(self, topic_id: UUID, now_ms: int = 1) -> None:
+        """Delete a topic, and purge it from the trash."""
+        self.do(DeleteTopic(topic_id=topic_id, now_ms=now_ms))
+        if topic_id in self.state.trash:
+            self.do(PurgeTopic(topic_id=topic_id, now_ms=now_ms))
 
     def do(self, command: Command[R]) -> R:
         """Decide, check and apply; raises what the state refuses with, unchanged then."""

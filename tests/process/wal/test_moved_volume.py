@@ -1,4 +1,4 @@
-"""Brokers and adopters in imitated pods, whose WAL moves between SCSI and NVMe nodes, also beside release 0.3.0.
+"""Brokers and adopters in imitated pods, whose WAL moves between SCSI and NVMe nodes, also from release 0.3.0.
 
 A clone is imitated by the same file under another PersistentVolume and disk id.
 """
@@ -70,7 +70,7 @@ def write_and_crash(broker, value):
     broker.kill()
 
 
-def test_a_wal_of_the_release_moves_after_an_upgrade_and_rolls_back_after_crashes(tmp_path, new_pod, release):
+def test_a_wal_of_the_release_moves_after_an_upgrade_and_crashes(tmp_path, new_pod, release):
     broker = BrokerProcess(tmp_path, settings=SETTINGS)
     with ExitStack() as stack:
         stack.callback(broker.kill)
@@ -89,27 +89,16 @@ def test_a_wal_of_the_release_moves_after_an_upgrade_and_rolls_back_after_crashe
         new_pod(NVME)
         start_and_store_volume(broker)
         write_and_crash(broker, b"4")
-        # The WAL is still registered under its SCSI name, and the release knows no other.
-        new_pod(NVME, release=release)
-        assert "came with a copy" in refusal(broker)
-        new_pod(SCSI, release=release)
+        new_pod(SCSI)
         broker.start()
-        assert produce(broker.bootstrap, "orders", [b"5"]) == [b"5"]
-        broker.stop()
-        # After a graceful stop, a broker registers the name that its node gives the disk.
-        new_pod(NVME)
-        start_and_store_volume(broker)
-        write_and_crash(broker, b"6")
-        new_pod(NVME, release=release)
-        broker.start()
-        assert read_back(broker.bootstrap, "orders", 6) == [b"1", b"2", b"3", b"4", b"5", b"6"]
+        assert read_back(broker.bootstrap, "orders", 4) == [b"1", b"2", b"3", b"4"]
 
 
-def test_under_a_controller_of_the_release_an_adopter_takes_the_moved_wal_and_no_clone(tmp_path, new_pod, release):
+def test_an_adopter_takes_the_moved_wal_and_no_clone(tmp_path, new_pod):
     (token := tmp_path / "token").write_text(TOKEN)
     controller, broker = cluster_processes(tmp_path, 2, settings=SETTINGS | {"automq.admin.token.file": str(token)})
     with ExitStack() as stack:
-        new_pod("serial:naa.other", "other/c", release)
+        new_pod("serial:naa.other", "other/c")
         controller.start()
         stack.callback(controller.kill)
         new_pod(SCSI)

@@ -110,7 +110,7 @@ class SurvivorRun(ClusterRun):
         self._script = script
         options = Scenario(brokers=len(racks), in_zone=0, is_frozen=False, outage_s=0.0).options(seed)
         assert options.cluster is not None
-        cluster = replace(options.cluster, survivors_take_over=None)
+        cluster = replace(options.cluster, survivors_take_over=True)
         options = replace(options, cluster=cluster, minutes=(_SETTLED_S + script_s) / 60)
         Run.__init__(self, options, trace, ScriptedWorld)
         self._world.racks = racks  # type: ignore[attr-defined]
@@ -141,5 +141,5 @@ class ChaoticSurvivorRun(ClusterRun):
     def __init__(self, seed: int, minutes: float, brokers: int, trace: Trace) -> None:
         options = expand_cluster(seed, minutes, brokers)
         assert options.cluster is not None
-        cluster = replace(options.cluster, has_disks=False, survivors_take_over=None, restart_grace_s=6.0)
+        cluster = replace(options.cluster, has_disks=False, survivors_take_over=True, restart_grace_s=6.0)
         Run.__init__(self, replace(options, cluster=cluster), trace, ClusterWorld)

@@ -33,7 +33,7 @@ class WriteLimitRun(SurvivorRun):
             minutes=(_SETTLED_S + script_s) / 60,
             control=ControllerConfig(),
             engine=EngineConfig(),
-            cluster=replace(options.cluster, has_disks=has_disks, survivors_take_over=None),
+            cluster=replace(options.cluster, has_disks=has_disks, survivors_take_over=True),
             world=replace(
                 options.world, bucket_latency_s=(0.02, 0.08), stop_grace_s=STOP_S, wal_bytes=RING_POSITION + (3 << 20)
             ),

@@ -3,14 +3,11 @@
 import asyncio
 import random
 import uuid
-from collections.abc import Sequence
 
 from automq_broker.admin.erasure import ClusterErasure
 from automq_broker.contract.admin.erasure import EraseRequest, Erasure
-from automq_broker.controller.config import Quorum
 from automq_broker.engine.erasure import Step
 from automq_broker.kernel.ids import NodeId
-from automq_broker.metadata import features
 from automq_broker.ports import PeerUnavailable
 from automq_broker.wire.apis.k20013_erase_step import EraseStepRequest, EraseStepResponse
 from fakes.engine.engine_world import Life
@@ -18,9 +15,7 @@ from fakes.engine.moves_world import one_batch
 from unit_broker.engine.cleaner.cleaner_support import opened
 
 
-async def erase(
-    life: Life, *, other_features: Sequence[str] = (features.TOPIC_VERSION,), excluded: tuple[str, ...] = ()
-) -> Erasure:
+async def erase(life: Life, *, excluded: tuple[str, ...] = ()) -> Erasure:
     """Run an erasure to its end. Broker 2, if it is registered, does not answer."""
     engine = life.running.engine
 
@@ -30,9 +25,6 @@ async def erase(
         problems = await engine.eraser.poll(request.job_id, Step(request.step), request.excluded_topics)
         return EraseStepResponse(is_finished=problems is not None, problems=problems or [])
 
-    async def quorum() -> Quorum:
-        return Quorum(leader_id=1, epoch=1, seq=0, features={2: dict.fromkeys(other_features, (0, 1))})
-
     erasure = ClusterErasure(
         node_id=engine.node_id,
         metadata=engine.metadata,
@@ -41,7 +33,6 @@ async def erase(
         deleted_in=engine.point_contents.deleted_records,
         buckets=[life.bucket],
         send=send,
-        query_quorum=quorum,
         rng=random.Random(life.rng.random()),
     )
     engine.supervisor.start("erasure", erasure.run())

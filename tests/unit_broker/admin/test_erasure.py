@@ -80,9 +80,7 @@ def test_a_store_that_keeps_objects_fails_it(is_silent: bool) -> None:
     run_virtual(scenario())
 
 
-@pytest.mark.parametrize(
-    ("state", "advice"), [("silent", "did not answer"), ("old", "0.3.0"), ("stopped", "automq cluster forget 2")]
-)
+@pytest.mark.parametrize(("state", "advice"), [("silent", "did not answer"), ("stopped", "automq cluster forget 2")])
 def test_a_broker_that_cannot_take_part_fails_it(state: str, advice: str) -> None:
     async def scenario() -> None:
         async with World().life() as life:
@@ -95,7 +93,7 @@ def test_a_broker_that_cannot_take_part_fails_it(state: str, advice: str) -> Non
             await submit(NodeRecovered(node_id=2, broker_epoch=node.broker_epoch))
             if state == "stopped":
                 await submit(NodeStopped(node_id=2, broker_epoch=node.broker_epoch, clean=True))
-            answer = await (erase(life, other_features=()) if state == "old" else erase(life))
+            answer = await erase(life)
             assert advice in answer.problems[0]
             # A broker that is running may still read the replaced object.
             assert bool(await keys_with(life, b"secret")) == (state != "stopped")

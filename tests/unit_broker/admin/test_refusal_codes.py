@@ -2,37 +2,23 @@
 
 import json
 from dataclasses import replace
-from uuid import UUID
 
 import pytest
 from automq_broker.admin import api
 from automq_broker.commands.common.admin_client import AdminClient, ErrorResponse
 from automq_broker.commands.link.client import LinkClient
 from automq_broker.contract import admin
-from automq_broker.contract.admin import links, older_brokers
-from automq_broker.contract.admin.refusals import Refusal
+from automq_broker.contract.admin import links
 from fakes.metadata.admin_api import TOKEN, serving
 from fakes.metadata.meta_world import MetaWorld
 
-RELEASED_TEXT = (
-    "this broker has no automq.admin.token.file, so links need the token in link.token in its data directory"
-)
 
-
-@pytest.mark.parametrize(
-    "rewrite",
-    [
-        lambda sent: sent | {"detail": "other words"},
-        lambda sent: {"type": "about:blank", "title": "Forbidden", "status": 403, "detail": RELEASED_TEXT},
-    ],
-    ids=["a code with any text", "an older broker"],
-)
-def test_the_link_command_creates_the_token_that_a_single_broker_asks_for(rewrite, tmp_path, monkeypatch):
+def test_the_link_command_creates_the_token_that_a_single_broker_asks_for(tmp_path, monkeypatch):
     problem = api.problem
 
     def rewritten(*arguments, **named):
         response = problem(*arguments, **named)
-        return replace(response, body=json.dumps(rewrite(json.loads(response.body))).encode())
+        return replace(response, body=json.dumps(json.loads(response.body) | {"detail": "other words"}).encode())
 
     monkeypatch.setattr(api, "problem", rewritten)
     with serving(MetaWorld(nodes=1), token_file=None, link_token_file=tmp_path / "link.token") as url:
@@ -51,19 +37,3 @@ def test_an_unknown_broker_link_and_route_have_different_codes(tmp_path):
         assert code_of(admin.DRAIN, admin.Drained, admin.DrainRequest(node_id=99)) == "UnknownBroker"
         assert code_of(admin.LINK_STATUS, links.LinkStatus, link="absent") == "UnknownLink"
         assert code_of(admin.CLUSTER.model_copy(update={"path": "/v1/absent"}), admin.Cluster) == ""
-
-
-def test_a_text_is_not_read_if_the_broker_sends_codes():
-    problem = admin.Problem(title="Forbidden", status=403, detail=RELEASED_TEXT, code="")
-    assert older_brokers.code_of_problem(problem) == ""
-    sent = {UUID(int=1): Refusal(code="", message="Linked: in a user's value")}
-    changed = admin.TopicsChanged(refused={UUID(int=1): "Linked: in a user's value"}, refusals=sent)
-    assert older_brokers.topic_refusals(changed) == sent
-
-
-def test_the_topic_refusals_of_an_older_broker_get_codes():
-    changed = admin.TopicsChanged(refused={UUID(int=1): "Linked: link old copies it", UUID(int=2): "too many"})
-    assert older_brokers.topic_refusals(changed) == {
-        UUID(int=1): Refusal(code="Linked", message="link old copies it"),
-        UUID(int=2): Refusal(code="", message="too many"),
-    }

@@ -6,10 +6,8 @@ from pathlib import Path
 
 import pytest
 from automq_broker.contract.trash import PROTECTION_CONFIG, RETENTION_CONFIG
-from automq_broker.metadata import features
 from automq_broker.metadata.commands import DeleteTopic, SetConfigs
 from automq_broker.metadata.configs.topic import SCHEMA_VALIDATION
-from automq_broker.metadata.keyspaces import FEATURE_LEVELS
 from automq_broker.metadata.rows import ResourceType
 from fakes.metadata.admin_api import TOKEN, Caller, serving
 from fakes.metadata.meta_world import MetaWorld
@@ -19,8 +17,6 @@ from fakes.metadata.meta_world import MetaWorld
 def world() -> MetaWorld:
     world = MetaWorld()
     world.start(1)
-    update = features.Update(features.TOPIC_VERSION, 1, features.Direction.UPGRADE)
-    world.do(features.change(world.state, [update], 1, {}))
     world.do(SetConfigs(resource_type=ResourceType.BROKER, resource_name="", upserts={RETENTION_CONFIG: "5000"}))
     return world
 
@@ -99,7 +95,6 @@ def test_the_cost_report_counts_the_trash_but_lists_no_trashed_topic(caller, wor
 
 
 def test_schema_validation_needs_the_registry_under_another_name(caller, world):
-    world.do(FEATURE_LEVELS.command({features.SCHEMA_VERSION: 1}))
     topic = world.topic("orders", configs={SCHEMA_VALIDATION.name: "value"})
     world.do(DeleteTopic(topic_id=topic.topic_id, now_ms=1000))
     status, answer = caller.post("/v1/restore-topic", {"topic_id": str(topic.topic_id), "name": "other"})

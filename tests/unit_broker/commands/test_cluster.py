@@ -292,8 +292,9 @@ def test_a_zone_is_given_up_after_one_list_one_warning_and_one_question(
 
 def test_a_zones_wals_in_the_bucket_are_not_given_up_with_its_disks(shell: Shell, world: MetaWorld) -> None:
     world.start(3, rack="b", volume_handle="data:wal/0000000003/")
-    for partition in world.topic("bills", 6).partitions:
-        world.open(partition.stream_id)
+    for name, durability in (("bills", "regional"), ("clicks", "zonal")):
+        for partition in world.topic(name, 6, configs={"automq.durability": durability}).partitions:
+            world.open(partition.stream_id)
     for node_id in "23":
         shell.cluster("fence", node_id)
     assert "the loss of broker 2's WAL" in shell.cluster("accept-wal-loss", "--zone", "b", "--yes").out
@@ -303,7 +304,7 @@ def test_a_zones_wals_in_the_bucket_are_not_given_up_with_its_disks(shell: Shell
 
 def test_a_zones_regional_disks_are_given_up_only_by_id(shell: Shell, world: MetaWorld) -> None:
     world.start(3, rack="c", wal_kind="disk", durability="regional")
-    for partition in world.topic("bills", 6).partitions:
+    for partition in world.topic("bills", 6, configs={"automq.durability": "regional"}).partitions:
         world.open(partition.stream_id)
     shell.cluster("fence", "3")
     assert "another zone can read (brokers 3)" in shell.cluster("accept-wal-loss", "--zone", "c", "--yes").err

@@ -9,9 +9,6 @@ from automq_broker.admin.broker_samples import point_samples
 from automq_broker.cli import OK, REFUSED, USAGE, run
 from automq_broker.contract.admin import refusals
 from automq_broker.kernel.steps import finish
-from automq_broker.metadata import features
-from automq_broker.metadata.commands import DeleteTopic
-from automq_broker.metadata.keyspaces import FEATURE_LEVELS
 from automq_broker.metadata.points import AddPoint
 from fakes.metadata.admin_api import TOKEN, Caller, FixedClock, serving
 from fakes.metadata.meta_world import MetaWorld
@@ -21,9 +18,7 @@ NOW_MS = FixedClock().now_ms()
 
 @pytest.fixture
 def world():
-    world = MetaWorld(nodes=2)
-    world.do(FEATURE_LEVELS.command({features.RESTORE_VERSION: 1}))
-    return world
+    return MetaWorld(nodes=2)
 
 
 @pytest.fixture
@@ -50,7 +45,7 @@ def test_take_list_keep_and_delete_with_audit_lines(world, url, point, caplog):
     size = world.append(1, 100).size
     with caplog.at_level(logging.INFO, "automq.audit"):
         assert point("take", "--keep", "36h") == (OK, "Took restore point 1. It expires at 2023-11-16T10:13:20.000Z.")
-        world.do(DeleteTopic(topic_id=topic.topic_id, now_ms=1))
+        world.delete_for_good(topic.topic_id)
         assert "2023-11-16T10:13:20.000Z 10.7 KiB" in point("list")[1]
         assert json.loads(point("keep", "1", "--for", "7d", "--json")[1])["expires_ms"] == NOW_MS + 7 * 86_400_000
         cost = Caller(url, TOKEN).get("/v1/cost")
@@ -75,9 +70,6 @@ def test_refusals_say_what_to_do(world, url, point):
     status, problem = caller.post("/v1/keep-point", {"number": 9, "keep_ms": 1})
     assert (status, problem["code"]) == (404, refusals.UNKNOWN_POINT)
     assert Caller(url, None).post("/v1/take-point", {"request_id": str(uuid4())})[0] == 401
-    world.do(FEATURE_LEVELS.command({features.RESTORE_VERSION: 0}))
-    status, problem = caller.post("/v1/take-point", {"request_id": str(uuid4())})
-    assert (status, problem["code"], "restore.version=1" in problem["detail"]) == (409, refusals.FEATURE_OFF, True)
 
 
 def test_a_repeated_request_takes_one_point_and_an_earlier_controllers_unconfirmed_point_fails(world, url):

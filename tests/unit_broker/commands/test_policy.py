@@ -9,9 +9,8 @@ from automq_broker.cli import OK, REFUSED, run
 from automq_broker.commands.common.output import size_text
 from automq_broker.contract.admin import refusals
 from automq_broker.contract.trash import PROTECTION_CONFIG, RETENTION_CONFIG
-from automq_broker.metadata import features, topic_policies
+from automq_broker.metadata import topic_policies
 from automq_broker.metadata.commands import DeleteTopic, SetConfigs
-from automq_broker.metadata.keyspaces import FEATURE_LEVELS
 from automq_broker.metadata.rows import ResourceType
 from fakes.metadata.admin_api import TOKEN, Caller, serving
 from fakes.metadata.meta_world import MetaWorld
@@ -21,9 +20,7 @@ APPLY = "/v1/apply-topic-policies"
 
 @pytest.fixture
 def world():
-    world = MetaWorld(nodes=2)
-    world.do(FEATURE_LEVELS.command({features.TOPIC_VERSION: 1}))
-    return world
+    return MetaWorld(nodes=2)
 
 
 @pytest.fixture
@@ -157,13 +154,6 @@ def test_the_number_of_policies_is_limited(caller):
         return {"owner": owner, "set": [{"prefix": f"t{each}", "max_partitions": 1} for each in range(200)]}
 
     assert [caller.post(APPLY, request(owner))[0] for owner in "abcdefa"] == [200] * 5 + [409, 200]
-
-
-def test_without_the_feature_level_nothing_is_stored(world, policy):
-    world.do(FEATURE_LEVELS.command({features.TOPIC_VERSION: 0}))
-    records = len(world.records)
-    code, text = policy("set", "a", "--max-partitions", "1")
-    assert (code, "--feature topic.version=1" in text, len(world.records)) == (REFUSED, True, records)
 
 
 def test_the_admin_api_obeys_policies_and_protection(world, policy, caller):

@@ -7,7 +7,6 @@ from uuid import UUID
 import pytest
 from automq_broker.controller.config import ControllerConfig, Role
 from automq_broker.kernel.errors import Bug, ClientFault, Corrupt, NotMine, Refused, Retry
-from automq_broker.metadata import features
 from automq_broker.metadata.commands import (
     AllocateObjectIds,
     AllocateProducerIds,
@@ -17,12 +16,7 @@ from automq_broker.metadata.commands import (
     FenceNode,
     NodeStopped,
 )
-from automq_broker.metadata.keyspaces import FEATURE_LEVELS
-from automq_broker.metadata.records import TopicTrashed
 from automq_broker.metadata.rows import BlockRow, NodeStatus
-from automq_broker.metadata.serde.head import parse
-from automq_broker.metadata.serde.record_codec import split_batches
-from automq_broker.metadata.trash import PurgeTopic
 from fakes.metadata.control_world import ControlWorld, ask_once, register, topic
 from fakes.metadata.state_data import state_as_data
 from fakes.storage.memory_bucket import Faults
@@ -467,30 +461,5 @@ def test_a_single_broker_does_not_unfence_another_incarnation_of_its_node():
         assert present.state.nodes[0].status is NodeStatus.FENCED, "it has not registered yet"
         await register(present)
         assert present.state.nodes[0].status is NodeStatus.ACTIVE
-
-    run_virtual(scenario())
-
-
-def test_lowering_the_topic_version_removes_the_trash_records_from_the_stored_log():
-    """Release 0.3.0 refuses a log with such a record, and a quiet cluster writes no snapshot for weeks."""
-
-    async def scenario():
-        world = ControlWorld()
-        control = await world.started()
-
-        def has_trash_record() -> bool:
-            head = parse(world.history[-1])
-            batches = split_batches(b"".join(map(world.store.data, head.deltas)) + head.inline)
-            return any(isinstance(each, TopicTrashed) for batch in batches for each in batch.records())
-
-        await register(control)
-        topic_id = (await control.submit(topic(1))).topic.topic_id
-        await control.submit(DeleteTopic(topic_id=topic_id, now_ms=1))
-        await control.submit(PurgeTopic(topic_id=topic_id, now_ms=2))
-        assert has_trash_record()
-        await control.submit(FEATURE_LEVELS.command({features.TOPIC_VERSION: 0}))
-        await asyncio.sleep(60)
-        assert not has_trash_record()
-        assert len({head.snapshot for head in map(parse, world.history) if head.snapshot}) == 1
 
     run_virtual(scenario())

@@ -8,13 +8,13 @@ from uuid import UUID
 import pytest
 from automq_broker.adapters.wal.pod_volume import record_durability
 from automq_broker.cluster.balance import Goal, GoalThresholds, Node, Partition, Rules, plan
-from automq_broker.contract.durability import DEFAULT_CONFIG, FEATURE, INTERNAL_CONFIG, TOPIC_CONFIG
+from automq_broker.contract.durability import DEFAULT_CONFIG, INTERNAL_CONFIG, TOPIC_CONFIG, Durability
 from automq_broker.contract.pod_volume import durability_file_name
 from automq_broker.controller.active.takeover_grants import is_majority
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.kernel.steps import finish
-from automq_broker.metadata import commands, features
-from automq_broker.metadata.durability import Policy, wal_of
+from automq_broker.metadata import commands
+from automq_broker.metadata.durability import Policy, outdated_default, wal_of
 from automq_broker.metadata.keyspaces import DURABILITY
 from automq_broker.metadata.queries import durability_status
 from automq_broker.metadata.queries.drain_targets import plan_drain
@@ -38,19 +38,13 @@ REGIONAL = {TOPIC_CONFIG: "regional"}
 class Pools(MetaWorld):
     """Brokers below 10 have disks, and the others have their WAL in the bucket."""
 
-    def __init__(self, *node_ids, level=1):
+    def __init__(self, *node_ids):
         super().__init__()
-        if level:
-            self.set_level(level)
         for node_id in node_ids:
             self.add(node_id)
 
     def add(self, node_id):
         self.start(node_id, **({"volume_handle": f"data:{wal_node_prefix(node_id)}"} if node_id >= 10 else {}))
-
-    def set_level(self, level, others=None):
-        direction = features.Direction.UPGRADE if level else features.Direction.SAFE_DOWNGRADE
-        self.do(features.change(self.state, [features.Update(FEATURE, level, direction)], 0, others or {}))
 
     def set(self, resource, name, value):
         kind = ResourceType.TOPIC if name == TOPIC_CONFIG else ResourceType.BROKER
@@ -344,34 +338,25 @@ def test_a_single_broker_that_changes_from_the_bucket_to_a_disk_serves_its_topic
     assert all(each.is_open for each in world.state.streams.values())
 
 
-def test_below_the_feature_level_every_broker_leads_and_the_configs_are_refused():
-    world = Pools(1, 11, level=0)
-    world.topic(OFFSETS, 4)
-    world.topic("logs", 4)
-    world.settle()
-    assert world.assigned(OFFSETS) == world.assigned("logs") == {1, 11}
-    for resource, name in (("logs", TOPIC_CONFIG), ("", DEFAULT_CONFIG), ("", INTERNAL_CONFIG)):
-        with pytest.raises(ClientFault, match=f"--feature {FEATURE}=1"):
-            world.set(resource, name, "regional")
-    assert FEATURE not in features.available(world.state)
-    with pytest.raises(ClientFault, match="Broker 1 does not support this feature"):
-        world.set_level(1, others={1: {}})
+@pytest.mark.parametrize(("is_stopped", "default"), [(False, "regional"), (True, "zonal")])
+def test_an_upgrade_keeps_the_default_zonal_in_a_cluster_that_has_left_its_regional_brokers(is_stopped, default):
+    world = Pools(11)
+    world.topic("logs", 2)
+    world.add(1)
+    if is_stopped:  # as an earlier release did below the level
+        world.do(DURABILITY.command({}, ["first.pool"]))
+        world.do(commands.NodeStopped(node_id=11, broker_epoch=world.epochs[11], clean=True))
+        world.do(DURABILITY.command({"first.pool": Durability.REGIONAL}))
+    if command := outdated_default(world.state):
+        world.do(command)
+    assert Policy(world.state).default == default
 
 
-def test_a_cluster_with_wals_in_the_bucket_is_reported_regional_without_the_feature():
-    world = Pools(11, level=0)
+def test_a_cluster_with_wals_in_the_bucket_is_reported_regional():
+    world = Pools(11)
     world.topic("logs", 2)
     world.settle()
     assert world.status("logs") == ("regional", "regional", 0)
-
-
-def test_the_level_cannot_be_lowered_while_a_config_needs_it():
-    world = with_topics(1, 11)
-    with pytest.raises(ClientFault, match=f"{TOPIC_CONFIG} of payments"):
-        world.set_level(0)
-    world.set("payments", TOPIC_CONFIG, None)
-    world.set_level(0)
-    assert not Policy(world.state).is_enabled
 
 
 def test_regional_is_refused_without_regional_brokers_and_creation_fails_while_they_are_down():
@@ -408,13 +393,13 @@ def test_durability_is_registered_apart_from_the_kind_of_wal_and_lasts_for_one_r
         world.start(2, wal_kind="tape", durability="regional")
 
 
-@pytest.mark.parametrize(("wal", "kind"), [({}, 1), ({"wal_kind": "bucket", "durability": "regional"}, 33)])
-def test_a_registration_needs_a_new_controller_only_if_it_describes_its_wal(wal, kind):
+def test_a_registration_describes_its_wal():
+    wal = {"wal_kind": "bucket", "durability": "regional"}
     command = commands.RegisterNode(
         node_id=1, incarnation=UUID(int=1), volume_uuid=UUID(int=2), volume_handle="h", wal_epoch_found=0, **wal
     )
     data = encode_command(command)
-    assert (data[1], decode_command(data)) == (kind, command)
+    assert (data[1], decode_command(data)) == (33, command)
 
 
 def test_the_balancer_evens_out_each_pool_by_itself():

@@ -60,11 +60,7 @@ def test_levels_go_up_and_down_one_by_one_or_not_at_all() -> None:
         "group.version": 0,
         "share.version": 0,
         "streams.version": 0,
-        "link.version": 0,
-        "durability.version": 0,
-        "topic.version": 0,
-        "restore.version": 0,
-        "schema.version": 0,
+        **dict.fromkeys(features.REQUIRED, 1),
         QUEUES: 0,
     }
     assert features.finalized(world.state) == levels
@@ -79,6 +75,24 @@ def test_levels_go_up_and_down_one_by_one_or_not_at_all() -> None:
     )
     with pytest.raises(ClientFault, match="feature foo"):
         features.change(world.state, [Update(QUEUES, 0, Direction.SAFE_DOWNGRADE), Update("foo", 1, 1)], 0, {})
+
+
+@pytest.mark.parametrize("name", features.REQUIRED)
+def test_a_required_level_can_be_requested_but_not_lowered(name):
+    state = MetaWorld(nodes=1).state
+    assert features.change(state, [Update(name, 1, Direction.UPGRADE)], 0, {}) is None
+    assert refusal(state, Update(name, 0, Direction.SAFE_DOWNGRADE), {}).endswith("only supports versions 1-1")
+
+
+@pytest.mark.parametrize("name", sorted(features.FEATURES.keys() - set(features.REQUIRED)))
+def test_the_status_names_what_each_level_below_the_highest_leaves_off(name):
+    world = MetaWorld(nodes=1)
+    world.state.replay(features.of_new_cluster())
+    assert (features.available(world.state), features.still_off(world.state)) == ({}, ())
+    highest = features.FEATURES[name].highest
+    world.do(features.change(world.state, [Update(name, highest - 1, Direction.SAFE_DOWNGRADE)], 0, {}))
+    assert features.available(world.state) == {name: highest}
+    assert features.still_off(world.state)
 
 
 def test_an_upgrade_to_a_whole_release_passes_over_what_is_not_here() -> None:
@@ -134,7 +148,7 @@ async def asked_of(member: Any, message: Any, version: int) -> Any:
     return await answer if asyncio.iscoroutine(answer) else answer
 
 
-def test_only_a_new_cluster_starts_at_levels_that_release_0_3_0_lacks():
+def test_only_a_new_cluster_starts_at_the_highest_levels():
     new, rebuilt, older = State("new"), State("rebuilt"), MetaWorld(nodes=2).state
     new.replay(features.of_new_cluster())
     rebuilt.replay(features.of_rebuilt_cluster())
@@ -164,16 +178,16 @@ def test_a_new_cluster_has_transactions_and_an_older_one_on_request() -> None:
     assert features.change(new, [Update("transaction.version", 0, Direction.SAFE_DOWNGRADE)], 0, {1: features.known()})
 
 
-@pytest.mark.usefixtures("later")
-def test_any_broker_raises_a_level_that_all_support_and_all_then_report_it() -> None:
+def test_any_broker_raises_a_level_that_all_support_and_all_then_report_it(request) -> None:
     async def scenario() -> None:
         world = ClusterWorld()
         members = await world.cluster(3)
+        request.getfixturevalue("later")
         await asyncio.sleep(10)
         wanted = [FeatureUpdateKey(feature=QUEUES, max_version_level=1)]
         for is_trial in (True, False):
-            request = UpdateFeaturesRequest(feature_updates=wanted, validate_only=is_trial)
-            answer = await asked_of(members[2], request, 1)
+            update = UpdateFeaturesRequest(feature_updates=wanted, validate_only=is_trial)
+            answer = await asked_of(members[2], update, 1)
             assert [(row.feature, row.error_code) for row in answer.results] == [(QUEUES, 0)], answer.error_message
             assert features.epoch(members[2].node.state) == (1 if is_trial else 2)
         await asyncio.sleep(10)
@@ -184,6 +198,6 @@ def test_any_broker_raises_a_level_that_all_support_and_all_then_report_it() -> 
             assert {row.name: row.max_version_level for row in told.finalized_features}[QUEUES] == 1
             assert {row.name: row.max_version for row in told.supported_features}[QUEUES] == 2
             older = await asked_of(member, asked, 3)
-            assert [row.name for row in older.supported_features] == ["metadata.version"]
+            assert [row.name for row in older.supported_features] == ["metadata.version", *features.REQUIRED]
 
     run_virtual(scenario())

@@ -7,7 +7,7 @@ import pytest
 from automq_broker.kernel.errors import ClientFault, NotMine, Refused
 from automq_broker.metadata import features, links, trash
 from automq_broker.metadata.commands import DeleteTopic
-from automq_broker.metadata.features import Direction, Feature, Update
+from automq_broker.metadata.features import Direction, Update
 from automq_broker.metadata.links import Link, TopicState
 from automq_broker.metadata.serde.command_codec import decode_command, encode_command
 from fakes.metadata.meta_world import MetaWorld
@@ -19,7 +19,6 @@ class World(MetaWorld):
     def __init__(self):
         super().__init__(nodes=1)
         self.state.replay(features.of_new_cluster())
-        self.do(features.change(self.state, [Update("link.version", 1, Direction.UPGRADE)], 0, {}))
         self.do(links.PutLink(link=OLD))
         self.link("orders")
 
@@ -50,17 +49,9 @@ class World(MetaWorld):
         self.do(links.SealPartitions(node_id=0, broker_epoch=self.epochs[0], seals=(replace(seal, **changes),)))
 
 
-def test_a_link_needs_its_feature_which_then_stays_on_and_stops_an_older_release(monkeypatch):
-    with pytest.raises(Refused, match=r"link\.version"):
-        MetaWorld(nodes=1).do(links.PutLink(link=OLD))
-    state = World().state
-    for name in ("link.version", "transaction.version"):
-        with pytest.raises(ClientFault, match="Delete these links first: old"):
-            features.change(state, [Update(name, 0, Direction.SAFE_DOWNGRADE)], 0, {})
-    older: dict[str, Feature] = {name: each for name, each in features.FEATURES.items() if name != "link.version"}
-    monkeypatch.setattr(features, "FEATURES", older)
-    with pytest.raises(Refused, match=r"finalized link\.version at level 1"):
-        features.check_known(state)
+def test_a_link_keeps_transactions_on():
+    with pytest.raises(ClientFault, match="Delete these links first: old"):
+        features.change(World().state, [Update("transaction.version", 0, Direction.SAFE_DOWNGRADE)], 0, {})
 
 
 def test_a_link_changes_only_from_its_stored_version():

@@ -10,7 +10,6 @@ from automq_broker.metadata.commands import (
     AllocateProducerIds,
     CommitObject,
     CommitRefused,
-    DeleteTopic,
     ForgetObjects,
     ReplaceObjects,
     RetireBlock,
@@ -74,7 +73,7 @@ def test_the_same_commit_again_is_a_success_even_after_its_ranges_are_gone():
     world.do(AdvanceStart(stream_id=b, start_offset=10, now_ms=1))
     assert row.object_id in world.state.deleting
     assert commit(world, row).ends == {a: 15, b: 10}
-    world.do(DeleteTopic(topic_id=world.state.topic("t").topic_id, now_ms=2))
+    world.delete_for_good(world.state.topic("t").topic_id, now_ms=2)
     assert commit(world, row).ends == {a: OFFSET_MAX, b: OFFSET_MAX}
 
 
@@ -280,7 +279,7 @@ def test_compaction_needs_inputs_of_streams_that_exist_and_epochs_that_fit():
     with pytest.raises(NotMine, match="epochs"):
         replace_objects(world, [row], replace(wrong, ranges=(replace(wrong.ranges[0], stream_epoch=7),)))
     world.append(b, 10)
-    world.do(DeleteTopic(topic_id=world.state.topic("t").topic_id, now_ms=1))
+    world.delete_for_good(world.state.topic("t").topic_id)
     with pytest.raises(NotMine, match="deleted"):
         replace_objects(world, [row], wrong)
 

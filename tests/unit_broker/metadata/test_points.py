@@ -7,8 +7,7 @@ import pytest
 from automq_broker.contract.restore import POINTS_MAX
 from automq_broker.kernel.errors import ClientFault, Corrupt, Refused
 from automq_broker.kernel.steps import finish
-from automq_broker.metadata import commands, features, points
-from automq_broker.metadata.keyspaces import FEATURE_LEVELS
+from automq_broker.metadata import commands, points
 from automq_broker.metadata.points import AddPoint, ConfirmPoint, KeepPoint, RemovePoint, UnpinObjects
 from automq_broker.metadata.serde.point import StoredPoint, decode_point, encode_point
 from automq_broker.metadata.serde.snapshots import decode_snapshot, encode_snapshot
@@ -17,13 +16,10 @@ from automq_broker.objects.keys import parse_point_key, point_key
 from fakes.metadata.meta_world import CLUSTER_ID, MetaWorld, object_of
 from fakes.metadata.state_data import state_as_data
 
-LOWERING = [features.Update(features.RESTORE_VERSION, 0, features.Direction.SAFE_DOWNGRADE)]
-
 
 @pytest.fixture
 def world():
     world = MetaWorld(nodes=1)
-    world.do(FEATURE_LEVELS.command({features.RESTORE_VERSION: 1}))
     for partition in world.topic("t", 3).partitions:
         world.open(partition.stream_id)
     return world
@@ -137,19 +133,6 @@ def test_the_number_of_points_is_limited(world):
     for _ in range(POINTS_MAX):
         add(world)
     with pytest.raises(ClientFault, match="automq point delete"):
-        add(world)
-
-
-def test_the_feature_is_needed_and_stays_while_anything_is_pinned(world):
-    world.append(1)
-    number = add(world)
-    trim(world, 1)
-    for message, remedy in (("points first: 1", RemovePoint(number=number)), ("released", UnpinObjects(now_ms=1))):
-        with pytest.raises(ClientFault, match=message):
-            features.change(world.state, LOWERING, 0, {})
-        world.do(remedy)
-    world.do(features.change(world.state, LOWERING, 0, {}))
-    with pytest.raises(ClientFault, match=r"restore\.version=1"):
         add(world)
 
 

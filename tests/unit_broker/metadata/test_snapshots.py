@@ -7,7 +7,7 @@ from uuid import UUID
 
 import pytest
 from automq_broker.kernel.errors import Corrupt, Refused
-from automq_broker.metadata.commands import AdvanceStart, DeleteTopic, SetConfigs, TakeOverNode
+from automq_broker.metadata.commands import AdvanceStart, SetConfigs, TakeOverNode
 from automq_broker.metadata.invariants import findings
 from automq_broker.metadata.rows import Endpoint, ResourceType
 from automq_broker.metadata.serde.record_codec import encode_batch, split_batches
@@ -28,7 +28,7 @@ def lived_in_world():
             world.append(stream_id, 10)
     world.start(0)
     world.do(AdvanceStart(stream_id=1, start_offset=15, now_ms=4))
-    world.do(DeleteTopic(topic_id=gone.topic_id, now_ms=9))
+    world.delete_for_good(gone.topic_id, now_ms=9)
     world.do(SetConfigs(resource_type=ResourceType.BROKER, resource_name="", upserts={"x": "ü"}))
     world.do(TakeOverNode(node_id=1, expected_epoch=world.epochs[1], takeover=UUID(int=1)))
     return world

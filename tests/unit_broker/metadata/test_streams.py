@@ -7,7 +7,6 @@ from automq_broker.metadata.commands import (
     AssignStreams,
     CloseStream,
     CommitRefused,
-    DeleteTopic,
     FenceNode,
     OpenStream,
 )
@@ -150,7 +149,7 @@ def test_a_repeated_close_is_a_success_also_after_a_later_open_and_after_a_delet
     world.open(stream_id)
     world.do(command)
     assert world.state.stream(stream_id).status is StreamStatus.OPEN
-    world.do(DeleteTopic(topic_id=world.state.topic("t").topic_id, now_ms=1))
+    world.delete_for_good(world.state.topic("t").topic_id)
     world.do(command)
 
 

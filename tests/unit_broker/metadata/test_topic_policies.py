@@ -5,10 +5,10 @@ from uuid import uuid4
 
 import pytest
 from automq_broker.contract.trash import PROTECTION_CONFIG, RETENTION_CONFIG
-from automq_broker.kernel.errors import ClientFault, Refused
-from automq_broker.metadata import features, trash
+from automq_broker.kernel.errors import ClientFault
+from automq_broker.metadata import trash
 from automq_broker.metadata.commands import CreatePartitions, CreateTopic, DeleteTopic, SetConfigs
-from automq_broker.metadata.keyspaces import FEATURE_LEVELS, STATIC_TOPIC_DEFAULTS, TOPIC_POLICIES, TopicLimits
+from automq_broker.metadata.keyspaces import STATIC_TOPIC_DEFAULTS, TOPIC_POLICIES, TopicLimits
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.metadata.tables import Table
 from automq_broker.wire.codes import ErrorCode
@@ -20,7 +20,6 @@ DAY = 86_400_000
 @pytest.fixture
 def world():
     world = MetaWorld(nodes=2)
-    world.do(FEATURE_LEVELS.command({features.TOPIC_VERSION: 1}))
     configure(world, "", {RETENTION_CONFIG: str(DAY)}, kind=ResourceType.BROKER)
     return world
 
@@ -256,24 +255,3 @@ def test_a_protected_topic_is_deleted_only_after_its_config_changes(world, value
     delete(world, "a")
     delete(world, "b")
     assert list(world.state.topics()) == []
-
-
-def test_policies_and_protection_need_the_feature_level_and_keep_it_raised(world):
-    def lower():
-        update = features.Update(features.TOPIC_VERSION, 0, features.Direction.SAFE_DOWNGRADE)
-        world.do(features.change(world.state, [update], 0, {}))
-
-    configure(world, "", deletes=(RETENTION_CONFIG,), kind=ResourceType.BROKER)
-    limit(world, "shop.", partitions=1)
-    world.topic("a", configs={PROTECTION_CONFIG: "true"})
-    with refused("policies for these prefixes first: 'shop.'", ErrorCode.INVALID_UPDATE_VERSION):
-        lower()
-    world.do(TOPIC_POLICIES.command(deletes=[("shop.", "")]))
-    with refused(f"{PROTECTION_CONFIG} of a", ErrorCode.INVALID_UPDATE_VERSION):
-        lower()
-    configure(world, "a", deletes=(PROTECTION_CONFIG,))
-    lower()
-    with pytest.raises(Refused, match=r"topic\.version=1"):
-        limit(world, "shop.", partitions=1)
-    with refused("topic.version=1", ErrorCode.INVALID_CONFIG):
-        configure(world, "a", {PROTECTION_CONFIG: "true"})

@@ -32,7 +32,7 @@ def new_topic(name="t", partitions=1, **changes):
 def test_a_topic_gets_one_stream_per_partition_and_never_an_id_twice():
     world = MetaWorld(nodes=1)
     first = world.topic("a", 3)
-    world.do(DeleteTopic(topic_id=first.topic_id, now_ms=1))
+    world.delete_for_good(first.topic_id)
     second = world.topic("a", 2)
     assert [row.stream_id for row in first.partitions] == [1, 2, 3]
     assert [row.stream_id for row in second.partitions] == [4, 5]
@@ -106,7 +106,7 @@ def test_dots_and_underscores_collide_only_while_the_other_topic_exists():
     world = MetaWorld(nodes=1)
     other = world.topic("a.b_c")
     assert refusal(world, new_topic("a_b.c")) == ErrorCode.INVALID_TOPIC_EXCEPTION
-    world.do(DeleteTopic(topic_id=other.topic_id, now_ms=1))
+    world.delete_for_good(other.topic_id)
     world.topic("a_b.c")
     world.topic("a-b-c")
     world.check()
@@ -171,7 +171,7 @@ def test_a_deleted_topic_takes_its_streams_objects_and_configs_along():
         world.open(stream_id)
     shared = world.commit(0, (streams[0], 0, 5), (streams[1], 0, 5))
     alone = world.commit(0, (streams[1], 5, 9))
-    world.do(DeleteTopic(topic_id=gone.topic_id, now_ms=77))
+    world.delete_for_good(gone.topic_id, now_ms=77)
     assert world.state.stream(streams[1]) is None
     assert world.state.deleting == {alone.object_id: 77}
     assert list(world.state.objects) == [shared.object_id]
@@ -233,7 +233,7 @@ def test_a_topic_that_is_deleted_meanwhile_calls_off_no_move_of_another():
     world = MetaWorld(nodes=2)
     gone, kept = world.topic("gone", 2), world.topic("kept", 2)
     order = AssignStreams(stream_ids=tuple(row.stream_id for row in (*gone.partitions, *kept.partitions)), node_id=1)
-    world.do(DeleteTopic(topic_id=gone.topic_id, now_ms=1))
+    world.delete_for_good(gone.topic_id)
     world.do(order)
     assert [row.owner for row in world.state.topic("kept").partitions] == [1, 1]
     world.check()

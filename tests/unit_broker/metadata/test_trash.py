@@ -4,7 +4,7 @@ from uuid import UUID
 
 import pytest
 from automq_broker.admin import cluster_views
-from automq_broker.contract.trash import DEFAULT_RETENTION_MS, HOLD_CONFIG, PROTECTION_CONFIG, RETENTION_CONFIG
+from automq_broker.contract.trash import DEFAULT_RETENTION_MS, PROTECTION_CONFIG, RETENTION_CONFIG
 from automq_broker.kernel.errors import ClientFault, NotMine
 from automq_broker.kernel.steps import finish
 from automq_broker.metadata import commands, features, schemas_topic, trash
@@ -129,34 +129,13 @@ def test_internal_topics_skip_the_trash(world):
     assert not world.state.topics_by_id
 
 
-def test_existing_cluster_needs_the_feature_and_the_config():
+def test_a_cluster_of_an_earlier_release_has_the_trash_unless_it_is_turned_off():
     world = MetaWorld(nodes=1)
-    with pytest.raises(ClientFault, match=r"topic\.version=1"):
-        set_cluster_retention(world, 1000)
-    with pytest.raises(ClientFault, match=r"topic\.version=1"):
-        world.topic("protected", configs={PROTECTION_CONFIG: "true"})
-    world.do(features.change(world.state, [features.Update(features.TOPIC_VERSION, 1, 1)], 0, {}))
-    delete(world, filled(world))
-    assert not world.state.trash
-    set_cluster_retention(world, 1000)
     delete(world, filled(world))
     assert len(world.state.trash) == 1
-
-
-def test_feature_cannot_be_lowered_while_a_topic_is_trashed_or_held(world):
-    lowering = [features.Update(features.TOPIC_VERSION, 0, features.Direction.SAFE_DOWNGRADE)]
-    others = {1: features.known()}
-    topic = filled(world)
-    delete(world, topic)
-    with pytest.raises(ClientFault, match="Purge the trash first"):
-        features.change(world.state, lowering, 0, others)
-    world.do(restoring(topic))
-    with pytest.raises(ClientFault, match=f"{HOLD_CONFIG} of orders"):
-        features.change(world.state, lowering, 0, others)
-    world.do(ReleaseHold(topic_id=topic.topic_id))
-    world.do(features.change(world.state, lowering, 0, others))
-    delete(world, topic)
-    assert not world.state.topics_by_id
+    set_cluster_retention(world, 0)
+    delete(world, filled(world))
+    assert len(world.state.trash) == 1
 
 
 def test_settled_partitions_belong_to_no_broker(world):

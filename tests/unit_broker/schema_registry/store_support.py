@@ -98,7 +98,7 @@ async def create_topic(life, name="_schemas", configs=COMPACT, partitions=1, **o
 
 async def put_link(control, version=1, **options):
     """Create or change a link that selects `_schemas`. No link task runs, so it copies nothing."""
-    await control.submit(FEATURE_LEVELS.command({features.LINK_VERSION: 1, features.TRANSACTION_VERSION: 2}))
+    await control.submit(FEATURE_LEVELS.command({features.TRANSACTION_VERSION: 2}))
     link = links.Link(name="old", bootstrap="old:9092", version=version, topics=("_.*",), **options)
     await control.submit(links.PutLink(link=link))
 

@@ -209,4 +209,31 @@ def _broker(client: AdminClient, node: int) -> admin.Broker:
     return broker
 
 
-CHANGES = (drain, rebalance, fence, forget, announce_stop, accept_wal_loss, sweep_orphans, erase, release_holds)
+@click.command(
+    name="finish-upgrade",
+    epilog="""\b
+Examples:
+  automq cluster finish-upgrade
+  automq cluster finish-upgrade --yes --json
+""",
+)
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@client_options
+def finish_upgrade(client: AdminClient, as_json: bool, yes: bool) -> None:
+    """Raise all feature levels after an upgrade.
+
+    Run this when every broker has the new release. It turns on what `automq cluster status` lists as off, including
+    Kafka's features. An earlier release that lacks one of the new levels then refuses to start.
+    """
+    cluster = client.send_request(admin.CLUSTER, admin.Cluster)
+    raised = ", ".join(f"{name}={level}" for name, level in sorted(cluster.features_available.items()))
+    if raised and not yes:
+        confirm(f"Raise {raised}? An earlier release that lacks one of these levels cannot start again.")
+    request = admin.FeaturesRequest(levels=cluster.features_available)
+    answer = client.send_request(admin.FEATURES, admin.Features, request)
+    show(answer, as_json, f"Raised {raised}." if raised else "All feature levels are already raised.")
+
+
+CHANGES = (
+    drain, rebalance, fence, forget, announce_stop, accept_wal_loss, sweep_orphans, erase, release_holds, finish_upgrade
+)  # fmt: skip

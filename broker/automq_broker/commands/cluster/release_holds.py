@@ -38,11 +38,8 @@ def release_holds(client: AdminClient, as_json: bool, names: tuple[str, ...], ye
     the original one, because they write to the same source clusters and tables.
     """
     request = ReleaseClusterHoldsRequest(holds=tuple(hold for hold in Hold if hold in names or not names))
-    if client.send_request(admin.CLUSTER, admin.Cluster).holds is None:
-        effects = ["The broker is of an older release, and cannot show what the release deletes."]
-    else:
-        found = client.with_timeout(2 * FORECAST_S).send_request(admin.RELEASE_EFFECTS, ReleaseEffects)
-        effects = list(_effects(found, request.holds))
+    found = client.with_timeout(2 * FORECAST_S).send_request(admin.RELEASE_EFFECTS, ReleaseEffects)
+    effects = list(_effects(found, request.holds))
     if effects:
         echo(*effects, err=True)
         if not yes:

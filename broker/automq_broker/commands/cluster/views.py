@@ -10,6 +10,7 @@ from automq_broker.commands.common.admin_client import AdminClient
 from automq_broker.commands.common.output import echo, time_text
 from automq_broker.contract import admin
 from automq_broker.contract.admin.restore import RestoredFrom
+from automq_broker.contract.durability import Durability
 from automq_broker.contract.restore import RELEASE_COMMAND
 from automq_broker.kernel.addresses import host_and_port
 
@@ -63,11 +64,12 @@ def status(client: AdminClient, as_json: bool) -> None:
         *(() if is_healthy or as_json else _unhealthy_brokers(client)),
         *(f"Missing     broker {node_id}: it died and has not restarted" for node_id in cluster.brokers_lost),
         f"Topics      {cluster.topics}",
-        f"Partitions  {cluster.partitions}, {_served(cluster)} served, {cluster.partitions_moving} moving",
+        f"Partitions  {cluster.partitions}, {cluster.partitions_served} served, {cluster.partitions_moving} moving",
         f"Recoveries  {cluster.recoveries}",
         *_durability(cluster.durability),
         *_restore(cluster.restored_from),
         *_holds(cluster),
+        *_upgrade(cluster),
     )
     problems = client.problems()
     for url, problem in problems.items():
@@ -102,22 +104,29 @@ def _restore(found: RestoredFrom | None) -> list[str]:
 
 
 def _holds(cluster: admin.Cluster) -> list[str]:
-    """Return a line about the cluster's holds, if it has any. Older brokers report only those of a restore."""
-    holds = cluster.holds or (cluster.restored_from.holds if cluster.restored_from else ())
-    return [f"On hold     {', '.join(holds)}: see `{RELEASE_COMMAND}`"] if holds else []
+    """Return a line about the cluster's holds, if it has any."""
+    return [f"On hold     {', '.join(cluster.holds)}: see `{RELEASE_COMMAND}`"] if cluster.holds else []
+
+
+def _upgrade(cluster: admin.Cluster) -> list[str]:
+    """Return a line about what waits for the upgrade's last step, if anything does."""
+    if not cluster.features_off:
+        return []
+    return [f"Upgrade     off until `automq cluster finish-upgrade`: {', '.join(cluster.features_off)}"]
 
 
 def _durability(found: admin.ClusterDurability | None) -> list[str]:
-    """Return a line about durability, if topics can choose it."""
-    if found is None or not found.is_enabled:
+    """Return a line about durability, if any topic is to be regional."""
+    if found is None or not (
+        found.is_regional_needed
+        or any(
+            each is Durability.REGIONAL
+            for each in (found.default, *(topic.wanted for topic in found.internal.values()))
+        )
+    ):
         return []
     only_zonal = f"; internal topics that are only zonal: {', '.join(found.only_zonal)}" if found.only_zonal else ""
     return [f"Durability  {found.default} by default{only_zonal}"]
-
-
-def _served(cluster: admin.Cluster) -> int:
-    """Return the number of partitions with a leader. Older brokers report only the number of open partitions."""
-    return cluster.partitions_open if cluster.partitions_served is None else cluster.partitions_served
 
 
 @click.command(

@@ -19,7 +19,6 @@ from automq_broker.adapters.client_tls import client_context
 from automq_broker.commands.common.local_cluster import local_cluster
 from automq_broker.commands.common.stall_detection import persistent_problems
 from automq_broker.contract import admin, readiness
-from automq_broker.contract.admin import older_brokers
 from automq_broker.contract.local import DEFAULT_ADMIN_URL
 from automq_broker.contract.text import utf8_of
 from automq_broker.kernel.errors import Refused
@@ -88,7 +87,7 @@ class AdminClient:
         except (ValueError, ValidationError) as error:
             raise Refused(f"{call.path}: HTTP {status} with a response that cannot be parsed") from error
         advice = f": {self._token_advice()}" if status == HTTPStatus.UNAUTHORIZED else ""
-        raise ErrorResponse(problem.detail + advice, older_brokers.code_of_problem(problem))
+        raise ErrorResponse(problem.detail + advice, problem.code or "")
 
     def page(self, path: str) -> str:
         """Return the text of an admin page outside /v1, such as /metrics."""

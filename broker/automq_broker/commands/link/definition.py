@@ -154,8 +154,7 @@ Examples:
 def create(client: LinkClient, wanted: api.WantedLink, replace: bool, as_json: bool) -> None:
     """Create a link, which begins to copy at once.
 
-    Topics that appear at the source later are copied too. The first link raises the feature link.version, after which
-    brokers of releases without links refuse to start.
+    Topics that appear at the source later are copied too.
     """
     before = client.send_request(admin.LINKS, api.Links)
     present = next((each for each in before.links if each.name == wanted.name), None)
@@ -172,8 +171,6 @@ def create(client: LinkClient, wanted: api.WantedLink, replace: bool, as_json: b
     if as_json:
         print_json(status.model_dump(mode="json"))
         return
-    if not before.is_enabled:
-        click.echo(f"Raised {api.LINK_FEATURE} to 1.")
     topics = named([each.name for each in status.topics])
     click.echo(f"Link {wanted.name} copies {topics} from {wanted.bootstrap}. See `automq link status {wanted.name}`.")
     if not status.topics:
@@ -231,8 +228,7 @@ def delete(client: LinkClient, name: str, force: bool, as_json: bool) -> None:
     source is no longer watched for late writes.
     """
     client.status(name)
-    # Brokers of earlier releases refuse a request that has the field `force`.
-    client.apply(api.LinksRequest(delete=(name,), force=True) if force else api.LinksRequest(delete=(name,)))
+    client.apply(api.LinksRequest(delete=(name,), force=force))
     if as_json:
         print_json({"deleted": name})
     else:

@@ -18,7 +18,7 @@ def durability_of(
 ) -> TopicDurability | None:
     """Return the durability of a topic with these described configs and leaders, or None if it is unknown.
 
-    Brokers add it to the configs only from level 1 of durability.version. Below that, the leaders' WALs decide, which
+    Brokers add it to the configs only where someone has chosen a durability. Elsewhere the leaders' WALs decide, which
     only a user who may describe the cluster's configs can see.
     """
     if (reported := durability_report.from_entries(configs)) is not None:

@@ -140,7 +140,7 @@ APPLY_TOPIC_POLICIES = _post(
     "apply-topic-policies",
     topic_policies.TopicPoliciesRequest,
     topic_policies.TopicPoliciesChanged,
-    "Set and delete topic policies. Setting one needs the feature topic.version.",
+    "Set and delete topic policies.",
 )
 USERS = _post("users", UsersRequest, UsersChanged, "Create, change and delete users with their ACLs and quotas.")
 SCALING = _post("scaling", ScalingRequest, Decision, "Record a change in the number of brokers in the decision log.")

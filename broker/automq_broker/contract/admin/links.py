@@ -10,9 +10,6 @@ from pydantic import Field
 
 from automq_broker.contract.admin.values import TOPICS_MAX, Answer, CountField, Question, SecondsField
 
-LINK_FEATURE: Final = "link.version"
-"""The feature that links need. Creating the first link raises it to level 1, which every broker must support."""
-
 LINK_NAME_PATTERN: Final = "^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$"
 LOGIN_NAME_PATTERN: Final = "^([a-zA-Z0-9][a-zA-Z0-9._-]{0,252})?$"
 LINKS_MAX: Final = 32
@@ -182,7 +179,7 @@ class Links(Answer):
     """All links, sorted by name."""
 
     links: tuple[Link, ...]
-    is_enabled: bool = Field(description="Whether link.version is raised. Creating the first link raises it.")
+    is_enabled: bool = Field(description="Whether links can be created. Always true from this release.")
 
 
 class LinkedTopic(Answer):
@@ -364,7 +361,6 @@ __all__ = [
     "GROUP_STATES",
     "LINKED_PREFIX",
     "LINKS_MAX",
-    "LINK_FEATURE",
     "LINK_NAME_PATTERN",
     "LOGIN_NAME_PATTERN",
     "MISSED",

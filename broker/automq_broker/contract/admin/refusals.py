@@ -36,9 +36,6 @@ POLICY_VIOLATION: Final = "PolicyViolation"
 UNKNOWN_POINT: Final = "UnknownPoint"
 """404: the cluster has no such restore point. It has expired or was deleted, or it never existed."""
 
-FEATURE_OFF: Final = "FeatureOff"
-"""409: no restore point is taken until the feature restore.version is raised."""
-
 TOO_MANY_POINTS: Final = "TooManyPoints"
 """409: no restore point is taken, because the cluster has as many as it can have."""
 
@@ -54,7 +51,6 @@ class Refusal(Answer):
 
 
 __all__ = [
-    "FEATURE_OFF",
     "LINKED",
     "LINK_TOKEN_NEEDED",
     "NAME_TAKEN",

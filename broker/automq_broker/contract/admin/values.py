@@ -73,7 +73,7 @@ class Problem(Answer):
     detail: str
     code: str | None = Field(
         default=None,
-        description="A fixed word that narrows the status down, or empty: FeatureOff, LinkTokenNeeded, NameTaken, "
+        description="A fixed word that narrows the status down, or empty: LinkTokenNeeded, NameTaken, "
         "NotInTrash, ReadOnly, TooManyPoints, UnknownBroker, UnknownLink or UnknownPoint. Older brokers send none.",
     )
 

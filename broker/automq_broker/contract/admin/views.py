@@ -71,7 +71,7 @@ class TopicDurability(Answer):
 class ClusterDurability(Answer):
     """The default durability of topics, and the durability of the internal topics."""
 
-    is_enabled: bool = Field(description="Whether durability.version is raised, so that topics can choose.")
+    is_enabled: bool = Field(description="Whether topics can choose. Always true from this release.")
     default: Durability = Field(description="The durability of topics that do not set automq.durability.")
     internal: dict[str, TopicDurability] = Field(description="The internal topics that exist, by name.")
     only_zonal: tuple[str, ...] = Field(description="The internal topics that would not survive the loss of a zone.")
@@ -118,6 +118,9 @@ class Cluster(Answer):
     service_account_login: ServiceAccountLogin | None = Field(
         default=None,
         description="That of the responding broker. Null if no listener accepts such tokens, and from older brokers.",
+    )
+    features_off: tuple[str, ...] = Field(
+        default=(), description="The protections and functions that are off until `features_available` are raised."
     )
     features_available: dict[str, int] = Field(
         default_factory=dict, description="Feature levels that this broker supports above the finalized ones."

@@ -182,7 +182,7 @@ class MetadataService:
     async def describe_nodes(self, request: DescribeNodesRequest) -> DescribeNodesResponse:
         """Return the progress of each other broker that sent a heartbeat in this term.
 
-        A broker that is not the controller responds with the controller that it knows.
+        A broker that is not the controller responds with the controller that it knows, and with its own features.
         """
         if self._term_for(request.controller_epoch) is None:
             node_id, endpoint, epoch = self._process.controller or (-1, "", 0)
@@ -192,6 +192,7 @@ class MetadataService:
                 controller_epoch=epoch,
                 controller_id=node_id,
                 controller_endpoint=endpoint,
+                controller_features=_ranges(known()),
             )
         own, now = self._process.identity.node_id, self._clock.monotonic()
         response = DescribeNodesResponse(

@@ -14,8 +14,6 @@ _IDLE_S = 30.0
 
 Each stall doubles the time, so that the takeover also finishes if one of its steps really takes longer.
 """
-_UNREPORTED_S = 60.0
-"""The same for a survivor of release 0.3.0, which reports nothing."""
 _FIRST_PAUSE_S, _PAUSE_S_MAX = 5.0, 300.0
 
 
@@ -66,7 +64,7 @@ class Attempt:
         elif is_bucket_up:
             self._idle_s += now - self._seen_at
         self._seen_at = now
-        has_stalled = self._idle_s >= self._idle_factor * (_UNREPORTED_S if progress is None else _IDLE_S)
+        has_stalled = self._idle_s >= self._idle_factor * _IDLE_S
         is_stuck = has_stalled or self._last.has_failed
         if is_stuck and not self._is_recorded:
             self._is_recorded = True

@@ -113,8 +113,6 @@ class TakeoverGrants:
 
     def _suspects(self) -> list[NodeRow]:
         state = self._image.state
-        if not takeovers.are_on(state, self._config.survivors_take_over):
-            return []
         return [
             node
             for node in state.nodes.values()
@@ -280,6 +278,5 @@ class TakeoverGrants:
 
     def _is_able(self, node: NodeRow, lost: NodeRow) -> bool:
         load = self._service.last_heartbeats[node.node_id].load
-        knows_takeovers = durability.FEATURE in load.features  # both came with one release
         has_bucket = not load.lacks_bucket and not is_stalled(load)
-        return knows_takeovers and has_bucket and not load.is_draining and takeovers.can_read(node, lost)
+        return has_bucket and not load.is_draining and takeovers.can_read(node, lost)

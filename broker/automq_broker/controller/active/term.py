@@ -22,7 +22,6 @@ from automq_broker.controller.log.head_store import HeadStore, MetadataLost
 from automq_broker.controller.log.image import WAKES_PER_ITERATION, MetadataImage
 from automq_broker.controller.log.snapshots import SnapshotMaintenance, TermCounters, encode_in_slices
 from automq_broker.kernel.errors import AutomqError, Bug, ClientFault, Fenced, NotMine, Refused, Retry
-from automq_broker.metadata import features
 from automq_broker.metadata.commands import AllocateProducerIds, Command
 from automq_broker.metadata.control import producer_ids
 from automq_broker.metadata.invariants import check_draft
@@ -40,7 +39,6 @@ The metadata is read back as often: a quiet cluster may write no snapshot for we
 _READ_BACKS_APART_S = 10.0
 """COST: a broker that cannot load the metadata asks every second, and the cause may be local to that broker."""
 
-_WITH_NEW_RECORDS = (features.TOPIC_VERSION, features.RESTORE_VERSION)
 _ROWS_PER_SLICE = 128
 _ROWS_PER_BATCH = 6_000
 _REFUSALS = (ClientFault, Retry, NotMine, Fenced, Refused)
@@ -102,7 +100,6 @@ class Term:
         self._is_read_back_due = False
         self._read_back_at = float("-inf")
         self._is_in_doubt = False
-        self._is_snapshot_wanted = False
         self._delta_due_at = NEVER
         """When the batches inside the head must move to a delta object. See `log.deletions`."""
 
@@ -190,8 +187,7 @@ class Term:
             self._counters.renewals += 1
 
     async def _start_maintenance(self) -> None:
-        if self._leadership.is_snapshot_due or self._maintenance.has_found_loss or self._is_snapshot_wanted:
-            self._is_snapshot_wanted = False
+        if self._leadership.is_snapshot_due or self._maintenance.has_found_loss:
             await self._maintenance.start_snapshot(
                 self._image.state, self._leadership.own_head.seq, self._leadership.new_nonce()
             )
@@ -314,10 +310,7 @@ class Term:
             self._delta_due_at = NEVER
         self._is_in_doubt = False
         self._counters.commits += 1
-        were_on = [name for name in _WITH_NEW_RECORDS if features.is_on(self._image.state, name)]
         self._image.add(self._leadership.own_head.seq, data, records)
-        # SAFETY: release 0.3.0 cannot replay these features' records, so a snapshot must replace them before a rollback.
-        self._is_snapshot_wanted |= not all(features.is_on(self._image.state, name) for name in were_on)
         if snapshot is not None:
             self._counters.snapshots += 1
             self._start_sweep()

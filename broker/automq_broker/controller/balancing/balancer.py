@@ -184,7 +184,7 @@ class Balancer:
             unnamed_out=rates.unnamed_out if rates else 0.0,
             unnamed_batches=rates.unnamed_batches if rates else 0.0,
             excluded=self._why_excluded(row, config),
-            pool=policy.durability_of(row.node_id).value if policy.is_enabled else "",
+            pool=policy.durability_of(row.node_id).value if policy.is_mixed else "",
         )
 
     def _why_excluded(self, row: NodeRow, config: BalancerConfig) -> str:

@@ -5,4 +5,5 @@
   the only one that cannot reach the bucket.
 - `check_quorum` makes a controller release leadership if it hears no broker, or has fenced most of them.
 - `candidate_priority` lets the fenced brokers take it if more of them reach each other than currently serve.
+- `required_levels` keeps a starting broker from becoming a candidate beside brokers of a release that is too old.
 """

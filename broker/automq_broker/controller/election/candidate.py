@@ -19,6 +19,7 @@ from automq_broker.controller.active.leadership import ControllerLeadership
 from automq_broker.controller.channel import ControllerLink
 from automq_broker.controller.config import NOT_LOADED, ClusterConfig, Identity
 from automq_broker.controller.election.candidate_priority import CandidatePriority
+from automq_broker.controller.election.required_levels import refuse_older_brokers
 from automq_broker.controller.log.head_store import ConfirmedHead, HeadStore, MetadataLost
 from automq_broker.controller.log.image import MetadataImage, RecentBatches
 from automq_broker.controller.log.loader import load_batches, load_state
@@ -127,6 +128,7 @@ class Candidate:
                 await self._catch_up(found.head)
             except (NotFound, MetadataLost) as missing:
                 if not may_stand and await self._copy_from_controller(found.head):
+                    await self._refuse_older_brokers()
                     return False
                 if may_stand or not await self._request_snapshot(found.head, missing):
                     if isinstance(missing, MetadataLost):
@@ -134,10 +136,15 @@ class Candidate:
                     self._leadership.missed(found.head, missing)
                 await backoff.wait()
                 continue
+            await self._refuse_older_brokers()
             if not may_stand:
                 return False
             if await self._take(found):
                 return True
+
+    async def _refuse_older_brokers(self) -> None:
+        if self._identity.is_candidate:  # an adopter does not join, and a failover must not wait for an upgrade
+            await refuse_older_brokers(self._image.state, self._identity, self._link, self._config)
 
     async def _copy_from_controller(self, head: Head) -> bool:
         """Load the snapshot from the bucket and the later batches from the controller's memory; return whether that worked.

@@ -12,7 +12,6 @@ from automq_broker.concurrency.backoff import Backoff
 from automq_broker.controller.active.takeover_grants import has_wal_in_bucket
 from automq_broker.controller.config import ClusterConfig
 from automq_broker.kernel.ids import NodeId
-from automq_broker.metadata import takeovers
 from automq_broker.metadata.rows import NodeRow, NodeStatus
 from automq_broker.metadata.state import State
 
@@ -28,7 +27,7 @@ def unheard(state: State, config: ClusterConfig) -> list[NodeRow]:
     The latter were only silent, so they may have restarted beside the fenced ones.
     """
     found = [node for node in state.nodes.values() if node.status is NodeStatus.FENCED]
-    if found and takeovers.are_on(state, config.survivors_take_over):
+    if found and config.survivors_take_over:
         taken = (node for node in state.nodes.values() if node.status is NodeStatus.RESCUING or node.is_lost)
         found += [node for node in taken if has_wal_in_bucket(state, node)]
     return found
@@ -54,7 +53,7 @@ def lost_with(state: State, ousted: NodeId | None, node_id: NodeId, config: Clus
 
 
 def _may_be_taken_over(state: State, node: NodeRow, config: ClusterConfig) -> bool:
-    return takeovers.are_on(state, config.survivors_take_over) and has_wal_in_bucket(state, node)
+    return config.survivors_take_over and has_wal_in_bucket(state, node)
 
 
 def _is_fenced(state: State, node_id: NodeId) -> bool:

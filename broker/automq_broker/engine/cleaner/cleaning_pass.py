@@ -4,8 +4,7 @@ The key map is built from the dirty range, and the rewrite begins at the log's s
 
 Objects are replaced oldest first, one commit each. A crash, move or error between two commits leaves a correct log, and
 the next pass starts where the last complete pass ended. That offset is stored in the producer checkpoint
-(`log.checkpoint`) of the last object that a pass replaces, where the next leader finds it. Until the cluster may write
-that field (`has_checkpoint_fields`), a new leader treats the whole log as dirty.
+(`log.checkpoint`) of the last object that a pass replaces, where the next leader finds it.
 
 The broker holds one output object and two pieces of an input object in memory. The key map and the filtering are in a
 child process.
@@ -30,7 +29,6 @@ from automq_broker.kernel.errors import Corrupt, NotMine
 from automq_broker.kernel.ids import ObjectId, Offset
 from automq_broker.log.checkpoint import EMPTY_BYTES
 from automq_broker.log.transactions import Aborted
-from automq_broker.metadata.features import has_checkpoint_fields
 from automq_broker.metadata.rows import RangeRow
 from automq_broker.object_plans.compaction_undated import NO_RECORDS, Age, age_of
 from automq_broker.object_plans.log_cleaning import Cleaning, FilterState, Piece, Rules
@@ -255,7 +253,7 @@ class CleanerPass:
         self, partition: Partition, written: _CleanedRanges, pass_end: Offset, *, has_advanced: bool
     ) -> None:
         *others, last = written.spans
-        is_marked = last.end >= pass_end and has_checkpoint_fields(self._metadata.state)
+        is_marked = last.end >= pass_end
         row = self._metadata.state.objects.get(last.object_id)
         is_old = row is not None and self.config.is_too_old(row, self._clock.now_ms())
         if not (written.is_changed or others or (is_marked and has_advanced) or is_old):

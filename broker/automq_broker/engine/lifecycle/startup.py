@@ -192,12 +192,10 @@ async def _claim(
     if superblock is not None:
         superblocks.check_owner(superblock, cluster_id=cluster_id, node_id=identity.node_id)
     command = registration(identity, superblock, outside.device)
-    # Controllers of earlier releases cannot read these fields. A declaration must hold even if the level is raised later.
-    if identity.is_disk_regional or durability.Policy(metadata.state).is_enabled:
-        wal = durability.wal_by_handle(identity.node_id, outside.device.handle)
-        if identity.is_disk_regional:
-            wal = wal._replace(durability=Durability.REGIONAL)
-        command = replace(command, wal_kind=wal.kind.value, durability=wal.durability.value)
+    wal = durability.wal_by_handle(identity.node_id, outside.device.handle)
+    if identity.is_disk_regional:
+        wal = wal._replace(durability=Durability.REGIONAL)
+    command = replace(command, wal_kind=wal.kind.value, durability=wal.durability.value)
     epoch, superblock = await _register(command, superblock, outside.device, metadata)
     for stream in lost:
         log.error("the loss of the write-ahead log was accepted", extra={"lost_behind": stream})

@@ -96,12 +96,7 @@ async def _commit(
     name: str, upserts: Mapping[str, str], deletes: tuple[str, ...], deadline: float, context: RequestContext
 ) -> None:
     command = SetConfigs(resource_type=ResourceType.TOPIC, resource_name=name, upserts=upserts, deletes=deletes)
-    try:
-        await context.services.submit(command, deadline - asyncio.get_running_loop().time())
-    except ClientFault as fault:
-        # A controller of an older release rejects these config keys. The leaders are assigned anyway.
-        if fault.code != ErrorCode.INVALID_CONFIG:
-            raise
+    await context.services.submit(command, deadline - asyncio.get_running_loop().time())
 
 
 def _stored(topic: TopicRow, index: int) -> list[int]:

@@ -21,7 +21,7 @@ from automq_broker.handlers.common.table_export import check_may_export
 from automq_broker.handlers.configs.describe_configs import BROKER_LOGGER, check_broker_name, check_rights
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault, Refused
-from automq_broker.metadata import durability, features, topic_policies
+from automq_broker.metadata import durability, features, schemas_topic, topic_policies, trash
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.configs import group as group_configs
 from automq_broker.metadata.configs import topic as topic_configs
@@ -135,7 +135,7 @@ async def apply(change: Change, *, validate_only: bool, context: RequestContext)
         changed = {key: value for key, value in change.upserts.items() if current.get(key) != value}
         durability.check_configs(context.services.metadata.state, change.resource_type, change.resource_name, changed)
         check_registry_is_on(changed, context.services.broker_configs)
-        features.check_schema_validation(context.services.metadata.state, change.resource_name, changed)
+        schemas_topic.check_validation(change.resource_name, changed)
         if validate_only:
             topic_policies.check_config_change(context.services.metadata.state, change.resource_name, after)
     elif change.resource_type == ResourceType.GROUP:
@@ -145,9 +145,7 @@ async def apply(change: Change, *, validate_only: bool, context: RequestContext)
         subscriptions.parse(after)
     else:
         _check_broker(change.resource_name, after, context)
-    features.check_topic_version_configs(
-        context.services.metadata.state, change.resource_type, change.resource_name, change.upserts
-    )
+    trash.check_configs(change.resource_type, change.resource_name, change.upserts)
     if not validate_only:
         await context.services.submit(
             SetConfigs(

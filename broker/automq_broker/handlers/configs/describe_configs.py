@@ -8,7 +8,7 @@ Sensitive values are null. There is one logger, `root`, which has the broker's l
 without existing. A client metrics subscription consists only of its configs.
 
 Unlike in Kafka, a topic also has `automq.durability` and the read-only `automq.durability.effective` and
-`automq.durability.partitions.pending`, if `durability.version` is 1 or the request names them. A restored topic has the
+`automq.durability.partitions.pending`, if a durability was chosen or the request names them. A restored topic has the
 read-only `automq.retention.hold`. The topic resource `trash:`, alone in a request, lists the trash,
 `hold:NAME` says what the release of a hold would delete, and `gaps:NAME` up to where compaction has removed records.
 """

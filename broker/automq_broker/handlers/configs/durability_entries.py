@@ -1,18 +1,20 @@
 """The entries of DescribeConfigs that report a topic's durability.
 
-Kafka has no such entries, and some tools write back every entry that they read. So below level 1 of durability.version,
-only a request that names them gets them. Their source is the default, so MirrorMaker and links do not copy them.
+Kafka has no such entries, and some tools write back every entry that they read. So a request that does not name them
+gets them only where someone has chosen a durability. Their source is the default, so MirrorMaker and links do not copy
+them.
 """
 
 from collections.abc import Collection
+from functools import cached_property
 
 from automq_broker.contract import durability_report
 from automq_broker.contract.config_rows import ConfigRow, ConfigSource, ConfigType
-from automq_broker.contract.durability import TOPIC_CONFIG
+from automq_broker.contract.durability import DEFAULT_CONFIG, INTERNAL_CONFIG, TOPIC_CONFIG, Durability, WalKind
 from automq_broker.contract.durability_report import EFFECTIVE_ENTRY, PENDING_ENTRY
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.configs.topic import DURABILITY
-from automq_broker.metadata.durability import Policy
+from automq_broker.metadata.durability import Policy, wal_of
 from automq_broker.metadata.queries import durability_status
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.metadata.state import State
@@ -32,12 +34,20 @@ class DurabilityEntries:
         self._state = state
         self._policy = Policy(state)
 
+    @cached_property
+    def _is_chosen(self) -> bool:
+        """Whether the cluster has both durabilities, a config for them, or a disk that is declared regional."""
+        state = self._state
+        if self._policy.is_mixed or state.configs(ResourceType.BROKER, "").keys() & {DEFAULT_CONFIG, INTERNAL_CONFIG}:
+            return True
+        return any(wal_of(state, node) == (WalKind.DISK, Durability.REGIONAL) for node in state.nodes.values())
+
     def of(self, topic: str, named: Collection[str]) -> Steps[tuple[tuple[str, str], ...]]:
         """Return the names and values of the requested entries, except a config that the topic sets itself."""
-        names = [name for name in _DOCS if (name in named if named else self._policy.is_enabled)]
+        is_set = TOPIC_CONFIG in self._state.configs(ResourceType.TOPIC, topic)
+        names = [name for name in _DOCS if (name in named if named else is_set or self._is_chosen)]
         if not names:
             return ()
-        is_set = TOPIC_CONFIG in self._state.configs(ResourceType.TOPIC, topic)
         values = durability_report.to_entries((yield from durability_status.of_topic(self._state, topic, self._policy)))
         yield _COST
         return tuple((name, values[name]) for name in names if not (is_set and name == TOPIC_CONFIG))

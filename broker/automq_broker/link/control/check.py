@@ -29,7 +29,6 @@ from automq_broker.link.source import (
     TopicConfigs,
     TopicPartition,
 )
-from automq_broker.metadata import features
 from automq_broker.metadata.links import EARLIEST, Link, is_compacted
 from automq_broker.metadata.rows import NodeStatus
 from automq_broker.wire.codes import ErrorCode
@@ -102,7 +101,7 @@ async def check(context: Context, request: api.CheckLinkRequest) -> api.LinkChec
     survey, findings = _Survey(), Findings()
     async with definitions.connected(context, link) as (source, metadata):
         new, problems = discover(context.metadata.state, link, metadata)
-        findings.problems, findings.warnings = problems, _warnings(context, metadata)
+        findings.problems, findings.warnings = problems, _warnings(metadata)
         present = [t.name for t in context.topics(link.name) if t.name in metadata.topics and link.covers_topic(t.name)]
         names = sorted([*present, *(each.name for each in new)])
         dropped = await _read_configs(context, source, names, survey)
@@ -332,15 +331,11 @@ def _topics(
     return tuple(topics)
 
 
-def _warnings(context: Context, source: SourceMetadata) -> list[api.LinkProblem]:
-    warnings = []
-    if not features.is_on(context.metadata.state, features.LINK_VERSION):
-        message = f"the first link raises {features.LINK_VERSION}; brokers of earlier releases then refuse to start"
-        warnings.append(problem("", "RaisesFeature", message))
-    if source.is_automq:
-        message = "writes are not forwarded to this kind of source: producers wait here until the promotion"
-        warnings.append(problem("", "NoForwarding", message))
-    return warnings
+def _warnings(source: SourceMetadata) -> list[api.LinkProblem]:
+    if not source.is_automq:
+        return []
+    message = "writes are not forwarded to this kind of source: producers wait here until the promotion"
+    return [problem("", "NoForwarding", message)]
 
 
 def _check_retention(survey: _Survey, copy_s: float, findings: Findings) -> None:

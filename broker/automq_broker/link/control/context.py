@@ -125,8 +125,6 @@ class Context:
     default_config: Callable[[str], str]
     """Returns the value that a topic config has here unless the topic sets it."""
     new_topic_id: Callable[[], UUID]
-    raise_feature: Callable[[str, int], Awaitable[None]]
-    """Raises a feature level. Raises Refused if a broker does not support it."""
     transactions_topic_partitions: int
     access: Access = field(default_factory=Access)
 

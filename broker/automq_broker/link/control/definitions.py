@@ -126,7 +126,8 @@ async def _put(context: Context, wanted: api.WantedLink) -> None:
         async with connected(context, link) as (_, source):
             # Two of our clusters can issue the same producer ids, so batches are forwarded only to other brokers.
             link = replace(link, source_cluster_id=source.cluster_id, forwards=not source.is_automq)
-    await _enable(context)
+    if (missing := missing_transactions(context)) is not None:
+        raise LinkRefused(missing.reason, missing.message)
     deselected = [] if present is None else await _deselected_groups(context, present, link)
     try:
         await store(context, link)
@@ -144,21 +145,6 @@ async def _deselected_groups(context: Context, before: Link, after: Link) -> lis
         return []
     groups = (await context.groups.report(before.name)).groups
     return [each.name for each in groups if each.state == api.FOLLOWED and not after.covers_group(each.name)]
-
-
-async def _enable(context: Context) -> None:
-    if (missing := missing_transactions(context)) is not None:
-        raise LinkRefused(missing.reason, missing.message)
-    if features.is_on(context.metadata.state, features.LINK_VERSION):
-        return
-    try:
-        await context.raise_feature(features.LINK_VERSION, 1)
-    except Refused as refusal:
-        raise LinkRefused(
-            "FeatureDisabled",
-            f"{features.LINK_VERSION} cannot be raised to 1: upgrade all brokers to this release, then run "
-            f"`automq link create` again ({refusal})",
-        ) from refusal
 
 
 async def _delete(context: Context, name: str, *, force: bool) -> None:

@@ -21,7 +21,7 @@ from automq_broker.contract.durability import TOPIC_CONFIG, Durability
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.link.control.context import Context, Linked, listed, problem
-from automq_broker.metadata import durability, features, keyspaces, links, schemas_topic
+from automq_broker.metadata import durability, keyspaces, links, schemas_topic
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.configs.topic import SCHEMA_VALIDATION
 from automq_broker.metadata.links import Link, TopicState
@@ -37,9 +37,8 @@ _HELD: Final = f"{HOLD_CONFIG}=true"
 async def record(context: Context, link: Link, found: Mapping[str, tuple[str, ...]]) -> None:
     """Store the guarantees of the source's topics, by topic name, and let the hold of each copy follow the source's."""
     state, stored = context.metadata.state, keyspaces.LINK_GUARANTEES.of(link.name)
-    if features.is_on(state, features.TOPIC_VERSION):
-        held = (name for name, now in found.items() if _HELD in (*now, *(stored.get(state, name) or ())))
-        await run_each((_follow_hold(context, name, _HELD in found[name]) for name in held), Priority.URGENT)
+    held = (name for name, now in found.items() if _HELD in (*now, *(stored.get(state, name) or ())))
+    await run_each((_follow_hold(context, name, _HELD in found[name]) for name in held), Priority.URGENT)
     await _store(context, link, found)
 
 
@@ -134,8 +133,6 @@ def _obstacle(state: StateTables, name: str, value: str, *, is_failover: bool) -
     """Say why no topic can get this config now without becoming unavailable to its producers, or return ""."""
     try:
         durability.check_configs(state, ResourceType.TOPIC, "", {name: value})
-        features.check_topic_version_configs(state, ResourceType.TOPIC, "", {name: value})
-        features.check_schema_validation(state, "", {name: value})
     except ClientFault as fault:
         return str(fault)
     if name == TOPIC_CONFIG and not durability.Policy(state).leaders(Durability.REGIONAL):

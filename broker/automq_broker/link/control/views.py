@@ -15,7 +15,7 @@ from automq_broker.link.control.context import Context, Linked, problem
 from automq_broker.link.control.monitor import Measurement, Monitor, progress_of
 from automq_broker.link.control.topic_sync import dropped_configs
 from automq_broker.link.rules.groups import GroupStatus
-from automq_broker.metadata import features, links
+from automq_broker.metadata import links
 from automq_broker.metadata.links import EARLIEST, Link, Reason, TopicState
 
 _PROBLEMS_MAX: Final = 100
@@ -35,7 +35,7 @@ class LinkViews:
         await asyncio.gather(*map(self._monitor.recent, links.all_links(self._context.metadata.state)))
         state = self._context.metadata.state
         summaries = tuple(self.summary(link, self._context.topics(link.name)) for link in links.all_links(state))
-        return api.Links(links=summaries, is_enabled=features.is_on(state, features.LINK_VERSION))
+        return api.Links(links=summaries, is_enabled=True)
 
     async def status(self, name: str, after: str = "", limit: int = PAGE_ROWS_MAX) -> api.LinkStatus:
         """Return a link with the topics whose names sort after `after`. Raises UnknownLink."""

@@ -141,9 +141,7 @@ class Linking:
 
     def describe(self, request: DescribeLinkProgressRequest) -> DescribeLinkProgressResponse:
         """Answer another broker's `cluster_progress`."""
-        report = tuple(
-            each if request.with_stalls else each.without_stalls() for each in self.local_progress(request.link)
-        )
+        report = tuple(self.local_progress(request.link))
         return DescribeLinkProgressResponse(report=json_rows.encode(report).encode())
 
     def samples(self) -> Iterator[Sample]:

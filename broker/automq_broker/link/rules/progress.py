@@ -1,6 +1,6 @@
 """How far the leaders of linked partitions have copied from the source."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 UNKNOWN: Final = -1
@@ -36,10 +36,6 @@ class PartitionProgress:
     """Why a local producer's batch was recently not forwarded, unless a later one was."""
     is_unchecked: bool = False
     """Whether a compacted partition may have missed a tombstone. Its leader seals only after it has checked that."""
-
-    def without_stalls(self) -> "PartitionProgress":
-        """Return the report for a broker of an earlier release, which refuses the fields that it does not know."""
-        return replace(self, stalled_seconds=0.0, forwarding_error="", is_unchecked=False)
 
     @property
     def lag_offsets(self) -> int:

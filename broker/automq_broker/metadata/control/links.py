@@ -49,8 +49,6 @@ _DELETED_WITH_LINK: Final = (
 def put(state: StateTables, command: PutLink) -> Decision[None]:
     """Store a link if it is the next version of the stored one."""
     link = command.link
-    if not features.is_on(state, features.LINK_VERSION):
-        raise Refused(f"links need the feature {features.LINK_VERSION} at level 1")
     if not _LEGAL_NAME.fullmatch(link.name):
         raise ClientFault(
             ErrorCode.INVALID_REQUEST,

@@ -5,7 +5,7 @@ from typing import Final
 
 from automq_broker.contract.restore import POINTS_MAX
 from automq_broker.kernel.errors import ClientFault
-from automq_broker.metadata import features, points
+from automq_broker.metadata import points
 from automq_broker.metadata.configs.values import LONG_MAX
 from automq_broker.metadata.decision import Decision
 from automq_broker.metadata.keyspaces import POINTS, Point
@@ -17,12 +17,7 @@ _UNPINNED_AT_ONCE: Final = 1_000
 
 
 def check_may_add(state: StateTables) -> None:
-    """Raise ClientFault FEATURE_OFF or TOO_MANY if no point can be added."""
-    if not features.is_on(state, features.RESTORE_VERSION):
-        raise ClientFault(
-            points.FEATURE_OFF,
-            f"restore points need a feature level. Run kafka-features upgrade --feature {features.RESTORE_VERSION}=1",
-        )
+    """Raise ClientFault TOO_MANY if no point can be added."""
     if len(POINTS.read(state)) >= POINTS_MAX:
         raise ClientFault(
             points.TOO_MANY,

@@ -19,7 +19,6 @@ from automq_broker.kernel.ids import NodeId, StreamId
 from automq_broker.metadata import (
     deletion_protection,
     durability,
-    features,
     links,
     schemas_topic,
     topic_policies,
@@ -152,8 +151,7 @@ def check_new_topic(
     topic_configs.validate(requested)
     schemas_topic.check_layout(state, name, partitions, requested)
     durability.check_configs(state, ResourceType.TOPIC, name, requested)
-    features.check_topic_version_configs(state, ResourceType.TOPIC, name, requested)
-    features.check_schema_validation(state, name, requested)
+    schemas_topic.check_validation(name, requested)
     topic_policies.check_partitions(state, name, partitions, len(replaced.streams) if replaced else 0)
     return topic_policies.configs_of_new_topic(state, name, with_internal_configs(name, requested))
 
@@ -252,13 +250,12 @@ def set_configs(state: StateTables, command: SetConfigs) -> Decision[None]:
         schemas_topic.check_layout(state, command.resource_name, 1, {**kept, **command.upserts})
         _check_replicas(command.upserts.get(REPLICATION_CONFIG, "1"))
         topic_policies.check_config_change(state, command.resource_name, {**kept, **command.upserts})
-    topic_policies.check_feature(state, command)
     upserts = {name: value for name, value in command.upserts.items() if present.get(name) != value}
     deletes = tuple(name for name in command.deletes if name in present and name not in command.upserts)
     durability.check_configs(state, kind, command.resource_name, upserts)
-    features.check_topic_version_configs(state, kind, command.resource_name, upserts)
+    trash.check_configs(kind, command.resource_name, upserts)
     if kind is ResourceType.TOPIC:
-        features.check_schema_validation(state, command.resource_name, upserts)
+        schemas_topic.check_validation(command.resource_name, upserts)
     if not upserts and not deletes:
         return Decision((), None)
     record = ConfigsChanged(
@@ -291,7 +288,7 @@ def assign(state: StateTables, command: AssignStreams) -> Decision[None]:
             moved.append(stream_id)
             topic_ids[stream.topic_id] = None
     policy = durability.Policy(state)
-    for topic_id in topic_ids if policy.is_enabled else ():
+    for topic_id in topic_ids:
         policy.check_may_lead(command.node_id, state.topics_by_id[topic_id].name)
     return Decision((StreamsAssigned(node_id=command.node_id, stream_ids=moved),) if moved else (), None)
 
@@ -328,7 +325,7 @@ def _choose_owners(state: StateTables, count: int, new: _NewPartitions) -> "arra
         ]
         if candidates:
             return array("q", place(count, candidates, new.topic_id))
-    which = "regional brokers" if new.wanted is Durability.REGIONAL and policy.is_enabled else "brokers"
+    which = "regional brokers" if new.wanted is Durability.REGIONAL else "brokers"
     raise ClientFault(
         ErrorCode.INVALID_REPLICATION_FACTOR,
         f"Unable to replicate the partition 1 time(s): All {which} are currently fenced.",

@@ -56,7 +56,7 @@ def of_cluster(state: StateTables) -> ClusterDurability:
     names = [*INTERNAL_TOPICS, *([schemas_topic.SCHEMAS_TOPIC] if schemas_topic.is_on(state) else ())]
     internal = {name: finish(of_topic(state, name, policy)) for name in names if name in state.topic_ids}
     return ClusterDurability(
-        is_enabled=policy.is_enabled,
+        is_enabled=True,
         default=policy.default,
         internal=internal,
         only_zonal=tuple(name for name, each in internal.items() if each.effective is Durability.ZONAL),
@@ -67,8 +67,7 @@ def of_cluster(state: StateTables) -> ClusterDurability:
 def lacks_regional_broker(state: StateTables) -> bool:
     """Whether some topics are regional, and no regional broker serves."""
     policy = Policy(state)
-    is_needed = policy.is_enabled and _is_regional_configured(state, policy)
-    return is_needed and not policy.leaders(Durability.REGIONAL)
+    return _is_regional_configured(state, policy) and not policy.leaders(Durability.REGIONAL)
 
 
 def _is_regional_configured(state: StateTables, policy: Policy) -> bool:

@@ -83,8 +83,7 @@ _COMMANDS: Final[tuple[tuple[int, type, str], ...]] = (
 )  # fmt: skip
 """(kind, class, fields in byte order).
 
-A kind's layout never changes: a changed command gets a new kind, and is written with its newest kind. Only a
-registration without the fields of kind 33 is written as kind 1, which controllers of earlier releases read.
+A kind's layout never changes: a changed command gets a new kind, and is written with its newest kind.
 """
 
 _ANSWERS: Final[tuple[tuple[int, type, str], ...]] = (
@@ -142,8 +141,6 @@ def encode_command(command: Command[Any]) -> bytes:
     layout = _COMMAND_CLASSES.get(type(command))
     if layout is None:
         raise Refused(f"{type(command).__name__} is no command")
-    if isinstance(command, commands.RegisterNode) and not (command.wal_kind or command.durability):
-        layout = _COMMAND_KINDS[1]
     try:
         return _encode(layout, {name: getattr(command, name) for name in _names(layout)})
     except (StructError, TypeError, ValueError, AttributeError, OverflowError) as wrong:

@@ -7,7 +7,7 @@ from typing import Final
 
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.ids import StreamEpoch, StreamId
-from automq_broker.metadata import durability, json_rows, keyspaces, links, restored, takeovers
+from automq_broker.metadata import durability, json_rows, keyspaces, links, restored
 from automq_broker.metadata.control import producer_ids
 from automq_broker.metadata.invariants import findings
 from automq_broker.metadata.keyspaces import RestoreOrigin
@@ -141,6 +141,5 @@ def _first_records(point: State, state: State, origin: RestoreOrigin) -> list[Re
     return [
         *restored.of_restored_cluster(origin),
         *([keyspaces.LINKS.record(paused)] if paused else ()),
-        takeovers.of_new_cluster(),
         *durability.kept_default(point),
     ]

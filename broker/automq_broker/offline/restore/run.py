@@ -331,9 +331,7 @@ def _result(state: State, origin: RestoreOrigin, *, is_repeat: bool) -> RestoreR
     return RestoreResult(
         origin=origin,
         topics=sum(not state.topics_by_id[each].is_internal for each in state.topic_ids.values()),
-        regional_topics=sum(
-            policy.is_enabled and policy.wanted(name) is Durability.REGIONAL for name in state.topic_ids
-        ),
+        regional_topics=sum(policy.wanted(name) is Durability.REGIONAL for name in state.topic_ids),
         objects=len(state.objects),
         size_bytes=sum(row.size for row in state.objects.values()),
         is_repeat=is_repeat,

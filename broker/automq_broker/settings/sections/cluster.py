@@ -57,14 +57,14 @@ class ClusterSettings(Group):
         ),
         why="The default is the same as in Kafka. This timeout affects only failure detection, never who may write.",
     )
-    takeover_enable: bool | None = boolean(
+    takeover_enable: bool = boolean(
         "automq.takeover.enable",
-        None,
+        True,
         meaning=(
             "Whether the controller has a surviving broker take over a fenced broker whose WAL is in a bucket. If "
             "false, that is left to the operator or to `automq adopt`."
         ),
-        why="If unset, it is on, except in a cluster that an earlier release created and whose durability.version is 0.",
+        why="The partitions of a failed broker would otherwise stay offline until someone acts.",
     )
     takeover_memory_size: int = long(
         "automq.takeover.memory.size",

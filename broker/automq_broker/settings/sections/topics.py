@@ -73,9 +73,9 @@ class TopicSettings(Group):
         update=_CLUSTER,
         meaning=(
             "How long a deleted topic can be restored. 0 turns the trash off. A change applies to later deletions. "
-            "It needs topic.version 1, and can be set only at run time."
+            "It can be set only at run time."
         ),
-        why="If unset, it is 24 hours in a cluster that was created with topic.version 1, else 0.",
+        why="If unset, it is 24 hours.",
     )
     message_max_bytes: int = integer(
         "message.max.bytes",
@@ -240,10 +240,7 @@ class TopicSettings(Group):
         None,
         choices=("zonal", "regional"),
         update=_CLUSTER,
-        meaning=(
-            "The durability of topics that do not set automq.durability. It needs durability.version 1, and can "
-            "be set only at run time."
-        ),
+        meaning=("The durability of topics that do not set automq.durability. It can be set only at run time."),
         why="If unset, it is regional in a cluster whose first topics were on regional brokers alone, else zonal.",
     )
     internal_durability: Literal["zonal", "regional"] | None = text(
@@ -252,8 +249,7 @@ class TopicSettings(Group):
         choices=("zonal", "regional"),
         update=_CLUSTER,
         meaning=(
-            "The durability of internal topics that do not set automq.durability. It needs durability.version 1, "
-            "and can be set only at run time."
+            "The durability of internal topics that do not set automq.durability. It can be set only at run time."
         ),
         why=(
             "If unset, offsets and transaction state are regional while there are regional brokers, and share "

@@ -4,7 +4,7 @@
 `readers` decodes values that have no schema. For those that have one, `registry_readers`, `schema_readers` and
 `connect_json` select `avro`, `json_schema` or `protobuf`. These build their arrays with `columns`, and share
 `logical_types` and `decimals`. `avro_versions` guards Avro values without a schema id.
-`version1` holds everything in which the tables of release d1614fb7 differ.
+`version1` holds everything in which the tables of release 0.2.0 differ.
 
 The output has only types that Iceberg's format 2 can store, and only values that every partition transform accepts.
 """

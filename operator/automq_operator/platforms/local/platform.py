@@ -9,7 +9,7 @@ import asyncio
 from dataclasses import replace
 from typing import assert_never
 
-from automq_broker.contract import admin, durability
+from automq_broker.contract import admin
 from pydantic import TypeAdapter, ValidationError
 
 from automq_operator import broker_api
@@ -125,16 +125,9 @@ class LocalPlatform:
             loads=self._loads(instances),
             partitions=metadata.cluster.partitions if metadata else 0,
             partitions_moving=metadata.cluster.partitions_moving if metadata else 0,
-            features_due=self._features_due(metadata),
             waiting_for=self._waits() or self._unready(instances),
             memory=self._memory,
         )
-
-    def _features_due(self, metadata: broker_api.Metadata | None) -> tuple[tuple[str, int], ...]:
-        """Return the feature level that two pools need, until it is in force."""
-        reported = metadata.cluster.durability if metadata else None
-        is_due = self._layout.has_second_pool and reported is not None and not reported.is_enabled
-        return ((durability.FEATURE, 1),) if is_due else ()
 
     def _loads(self, instances: list[Instance]) -> tuple[Load, ...]:
         """Loopback has no network baseline, so only WAL throughput and processing count."""
@@ -269,14 +262,12 @@ class LocalPlatform:
                 await broker_api.uncordon(self._api, self._fleet.answering, step.node_id)
             case StopBroker():
                 self._stop(step)
-            case RaiseFeatures():
-                levels = admin.FeaturesRequest(levels=dict(step.levels))
-                await self._api.change(self._fleet.answering, admin.FEATURES, admin.Features, levels)
             case (
                 ScaleTo()
                 | SetConfigs()
                 | SetTopicPolicies()
                 | ReleaseHolds()
+                | RaiseFeatures()
                 | ApplyObject()
                 | DeleteObject()
                 | DeleteVolume()

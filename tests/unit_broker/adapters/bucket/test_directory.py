@@ -161,15 +161,19 @@ def test_yielding_at_most_doubles_the_time_of_a_write(monkeypatch, offer_s, offe
 
 
 def test_lock_stays_exclusive_if_its_file_is_deleted_while_waiting(tmp_path, monkeypatch):
-    flock = fcntl.flock
+    flock, lock_file = fcntl.flock, tmp_path / ".lock-meta"
 
     def deleted_meanwhile(fd, how):
         monkeypatch.setattr(fcntl, "flock", flock)
-        (tmp_path / ".lock").unlink()
+        lock_file.unlink()
         flock(fd, how)
 
     monkeypatch.setattr(fcntl, "flock", deleted_meanwhile)
-    with locks.shared_root_lock(tmp_path), open(tmp_path / ".lock", "a") as other, pytest.raises(BlockingIOError):
+    with (
+        locks.area_lock(tmp_path, tmp_path / "meta/head"),
+        open(lock_file, "a") as other,
+        pytest.raises(BlockingIOError),
+    ):
         flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
@@ -432,16 +436,19 @@ def test_put_in_progress_does_not_recreate_the_directory(tmp_path, monkeypatch, 
 def test_write_is_retriable_if_its_temporary_file_is_removed(tmp_path, monkeypatch):
     async def scenario():
         bucket = DirectoryBucket(tmp_path)
-        flocked = locks._flocked
 
-        def tidied_up_just_before(lock, how):
-            for path in (tmp_path / ".tmp").iterdir():
-                path.unlink()
-            return flocked(lock, how)
+        def tidied_up_before(call):
+            def tidied(*arguments):
+                for path in (tmp_path / ".tmp").iterdir():
+                    path.unlink()
+                return call(*arguments)
+
+            return tidied
 
         try:
             etag = await bucket.put("meta/head", [b"first"])
-            monkeypatch.setattr(locks, "_flocked", tidied_up_just_before)
+            monkeypatch.setattr(locks, "_flocked", tidied_up_before(locks._flocked))
+            monkeypatch.setattr(bucket, "_link", tidied_up_before(bucket._link))
             with pytest.raises(BucketUnavailable):
                 await bucket.put("data/1", [b"records"], if_absent=True)
             with pytest.raises(BucketUnavailable):
@@ -517,16 +524,6 @@ def test_swap_is_atomic_between_its_comparison_and_its_rename(tmp_path, change):
         bucket = DirectoryBucket(tmp_path)
         await bucket.put("wal/3/claim", [b"first"])
         assert await waits_for_lock(REPLACING[change](bucket, "wal/3/claim"), tmp_path / ".lock-wal-3", fcntl.LOCK_SH)
-
-    asyncio.run(scenario())
-
-
-@pytest.mark.parametrize("change", CHANGING)
-def test_no_key_changes_while_the_previous_release_holds_its_global_lock(tmp_path, change):
-    async def scenario():
-        bucket = DirectoryBucket(tmp_path)
-        await bucket.put("meta/head", [b"first"])
-        assert await waits_for_lock(CHANGING[change](bucket, "meta/head"), tmp_path / ".lock", fcntl.LOCK_EX)
 
     asyncio.run(scenario())
 

@@ -63,12 +63,7 @@ async def test_quiet_partitions_share_their_objects_and_the_others_wait_for_one_
         assert len(life.control.state.objects) == 4
 
 
-@pytest.mark.parametrize("has_mark", [True, False])
-def test_no_partition_depends_on_an_object_much_older_than_a_day(
-    monkeypatch: pytest.MonkeyPatch, has_mark: bool
-) -> None:
-    monkeypatch.setattr("automq_broker.engine.cleaner.cleaning_pass.has_checkpoint_fields", lambda _: has_mark)
-
+def test_no_partition_depends_on_an_object_much_older_than_a_day(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         async with World().life(config=replace(SMALL, internal_cleaning=InternalCleaningConfig(interval_s=4))) as life:
             (partition,) = await opened(life, name=GROUPS_TOPIC)

@@ -9,7 +9,6 @@ from automq_broker.contract import metrics
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.ids import Offset
 from automq_broker.kernel.steps import finish
-from automq_broker.log import checkpoint
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.object_plans.object_compaction import CompactionConfig, plan_merges
@@ -233,23 +232,5 @@ def test_lost_shared_object_blocks_only_the_partitions_in_it() -> None:
         assert await cleaner.run_once() == 2
         assert [len(await read(each)) for each in spared] == [1, 1]
         assert metrics.Sample(metrics.CLEANER_UNCLEANABLE, 2) in finish(cleaner_samples(cleaner))
-
-    play(scenario)
-
-
-@pytest.mark.parametrize(("level", "version"), [("0", checkpoint.VERSION), ("2", checkpoint.VERSION_WITH_FIELDS)])
-def test_previous_release_can_read_checkpoints_until_the_level_is_raised(level: str, version: int) -> None:
-    async def scenario(life: Life, partition: Partition) -> None:
-        levels = {"transaction.version": level}
-        await life.control.submit(
-            SetConfigs(resource_type=ResourceType.BROKER, resource_name="features", upserts=levels)
-        )
-        await store(life, partition, b"1", b"2")
-        assert await life.running.engine.cleaner.run_once() == 1
-        assert await read(partition) == {1: (b"k", b"2")}
-        (span,) = life.control.state.stream(partition.stream_id).ranges
-        assert (
-            checkpoint.HEADER.unpack_from(await life.running.engine.compactor.reads.checkpoint_of(span))[1] == version
-        )
 
     play(scenario)

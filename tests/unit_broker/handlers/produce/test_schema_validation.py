@@ -10,9 +10,8 @@ from automq_broker.handlers import produce
 from automq_broker.handlers.configs.config_changes import Change, apply
 from automq_broker.handlers.topics import create_topics
 from automq_broker.kernel.errors import ClientFault
-from automq_broker.metadata import features, links
+from automq_broker.metadata import links
 from automq_broker.metadata.commands import CreateTopic
-from automq_broker.metadata.keyspaces import FEATURE_LEVELS
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.schema_registry import validation
 from automq_broker.schema_registry.store.errors import Unavailable
@@ -268,7 +267,7 @@ def test_a_dead_letter_topic_cannot_be_validated():
     run(scenario)
 
 
-def test_the_config_needs_the_registry_and_the_feature_level():
+def test_the_config_needs_the_registry():
     async def scenario():
         async with World().life() as life:
             await partitions(life)
@@ -290,15 +289,7 @@ def test_the_config_needs_the_registry_and_the_feature_level():
             assert "cannot be set on _schemas" in await refusal(on, "_schemas")
             with pytest.raises(ClientFault, match="needs the built-in schema registry"):
                 await apply(change, validate_only=False, context=off)
-            await life.control.submit(FEATURE_LEVELS.command({"schema.version": 0}))
-            assert "--feature schema.version=1" in await refusal(on, "new")
-            with pytest.raises(ClientFault, match=r"--feature schema\.version=1"):
-                await apply(change, validate_only=True, context=on)
-            await life.control.submit(FEATURE_LEVELS.command({"schema.version": 1}))
             await apply(change, validate_only=False, context=on)
-            lowering = features.Update("schema.version", 0, features.Direction.SAFE_DOWNGRADE)
-            with pytest.raises(ClientFault, match=r"of these topics first: t\."):
-                features.change(life.control.state, [lowering], 1, {})
             await asyncio.sleep(1)
             row = await row_of(context_of(life), batch())  # as after a restart without the registry
             assert (row.error_code, "automq.schema.registry.enable is false" in row.error_message) == (RETRY, True)

@@ -32,7 +32,7 @@ def source():
 def check(source, access=NO_AUTHORIZER, stored=None, **settings):
     async def scenario():
         world = MetaWorld(nodes=1)
-        levels = {features.TRANSACTION_VERSION: "2", features.LINK_VERSION: "1"}
+        levels = {features.TRANSACTION_VERSION: "2"}
         for name, upserts in {"features": levels, **(stored or {})}.items():
             world.do(SetConfigs(resource_type=ResourceType.BROKER, resource_name=name, upserts=upserts))
         control = link_control_of(MetaPort(world), LoopClock(), Unconnected({"old:9092": source}), access=access)

@@ -5,10 +5,10 @@ import uuid
 
 import pytest
 from automq_broker.contract.admin import links as api
-from automq_broker.contract.durability import FEATURE, TOPIC_CONFIG
+from automq_broker.contract.durability import TOPIC_CONFIG
 from automq_broker.contract.trash import HOLD_CONFIG, PROTECTION_CONFIG
 from automq_broker.link.source import SourceUnavailable
-from automq_broker.metadata import commands, features, keyspaces, schemas_topic, trash
+from automq_broker.metadata import commands, schemas_topic, trash
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.objects.keys import wal_node_prefix
 from fakes.engine.link_control_world import ControlWorld, reasons, run
@@ -22,8 +22,6 @@ class World(ControlWorld):
     """A standby with one zonal broker, whose source's topic has all guarantees."""
 
     async def begin(self, *, topics=("t",), configs=GUARANTEES):
-        levels = dict.fromkeys((FEATURE, features.TOPIC_VERSION, features.SCHEMA_VERSION), 1)
-        await self.submit(keyspaces.FEATURE_LEVELS.command(levels))
         self.source_topic.configs |= configs
         self.source.create_topic("_schemas").configs["cleanup.policy"] = "compact"
         await self.create(topics=topics)

@@ -7,7 +7,6 @@ import pytest
 from automq_broker.admin.topic_actions import TopicActions
 from automq_broker.contract import admin
 from automq_broker.contract.admin import links as api
-from automq_broker.contract.admin import older_brokers
 from automq_broker.link.control.configs import copied_configs
 from automq_broker.link.source import ConfigValue, SourceUnavailable
 from automq_broker.metadata import features, keyspaces, links
@@ -152,7 +151,7 @@ def test_another_cluster_at_the_address_stops_the_link_and_fails_no_topic():
     run(scenario)
 
 
-def test_a_link_that_cannot_work_is_refused_and_raises_no_feature():
+def test_a_link_that_cannot_work_is_refused():
     async def scenario(world):
         world.sources.clusters["self:9092"] = FakeCluster(cluster_id=world.state.cluster_id)
         assert await world.apply(bootstrap="self:9092") == "SourceIsSelf"
@@ -161,24 +160,9 @@ def test_a_link_that_cannot_work_is_refused_and_raises_no_feature():
         await world.cluster.control.submit(SetConfigs(**_FEATURES, upserts={features.TRANSACTION_VERSION: "0"}))
         refused = (await world.other.act(api.LinksRequest(apply=(wanted(),)))).refused["old"]
         assert "upgrade --feature transaction.version=2" in refused.message
-        assert not features.is_on(world.state, features.LINK_VERSION)
         assert all(each.is_closed for each in world.sources.opened)
 
     run(scenario)
-
-
-def test_no_link_is_created_while_a_broker_of_an_earlier_release_runs():
-    async def scenario():
-        world = MetaWorld(nodes=3)
-        world.do(SetConfigs(**_FEATURES, upserts={features.TRANSACTION_VERSION: "2"}))
-        leaders = Unconnected({"old:9092": FakeCluster()})
-        control = link_control_of(MetaPort(world), LoopClock(), leaders, old_brokers=[2])
-        message = (await control.act(api.LinksRequest(apply=(wanted(),)))).refused["old"].message
-        assert "upgrade all brokers to this release, then run `automq link create` again" in message
-        assert "Broker 2" in message
-        assert not links.has_links(world.state)
-
-    run_virtual(scenario())
 
 
 def test_applying_twice_stores_once_and_a_following_link_cannot_be_deleted():
@@ -193,7 +177,6 @@ def test_applying_twice_stores_once_and_a_following_link_cannot_be_deleted():
         changed = await actions.apply(admin.TopicsRequest(create=(new,), delete=(world.topic.topic_id,)))
         assert [each.startswith(api.LINKED_PREFIX) for each in changed.refused.values()] == [True, True]
         assert [each.code for each in changed.refusals.values()] == ["Linked", "Linked"]
-        assert older_brokers.topic_refusals(admin.TopicsChanged(refused=changed.refused)) == changed.refusals
 
     run(scenario)
 

@@ -1,7 +1,6 @@
 """A link's consumer groups follow the source's offsets, and move here so that no record is read twice or skipped."""
 
 import asyncio
-import json
 import uuid
 from dataclasses import replace
 
@@ -9,12 +8,11 @@ import pytest
 from automq_broker.groups.messages import CopiedOffsets, OffsetToCommit
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.link.replication.groups.service import SYNC_INTERVAL_S
-from automq_broker.link.rules.groups import NEEDS_MOVE, GroupStatus
+from automq_broker.link.rules.groups import GroupStatus
 from automq_broker.link.source import LINK_CLIENT_ID, Committed, SourceUnavailable, TopicPartition
 from automq_broker.metadata import links
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic
 from automq_broker.metadata.links import Reason, TopicState
-from automq_broker.wire.apis.k20021_linked_groups import LinkedGroupsRequest
 from automq_broker.wire.codes import ErrorCode
 from fakes.engine.link_group_world import HELD, GroupWorld
 from fakes.engine.moves_world import in_cluster
@@ -649,18 +647,5 @@ def test_a_stopped_group_of_this_cluster_keeps_its_offsets_when_the_link_begins_
         await world.restart()
         await asyncio.sleep(20)
         assert (world.stored("local"), world.is_moved("local")) == ({0: 7}, True)
-
-    run(work)
-
-
-def test_brokers_of_the_earlier_release_understand_the_report_and_are_understood():
-    async def work(world):
-        world.group.members, world.group.is_simple = 0, True
-        await world.synced()
-        earlier = await world.groups.answer(LinkedGroupsRequest(link="old", action=0))
-        assert json.loads(earlier.report) == {"g": NEEDS_MOVE}
-        world.groups.answer = lambda _: asyncio.sleep(0, earlier)
-        await world.start(2)
-        assert await world.statuses() == [GroupStatus(name="g", state="followed", detail=NEEDS_MOVE)]
 
     run(work)

@@ -1,11 +1,9 @@
 """A link keeps its rate over a distance, copies first what expires or what producers wait for, and reports stalls."""
 
 import asyncio
-import json
 
 import pytest
 from automq_broker.link.source import Produced
-from automq_broker.wire.apis.k20020_describe_link_progress import DescribeLinkProgressRequest
 from automq_broker.wire.codes import ErrorCode
 from fakes.engine.link_world import run
 from fakes.engine.moves_world import one_batch
@@ -121,7 +119,7 @@ def test_a_copy_without_wal_space_is_reported_as_stalled():
     run(scenario)
 
 
-def test_refused_forwarding_is_reported_until_it_works_but_not_to_an_earlier_release():
+def test_refused_forwarding_is_reported_until_it_works():
     async def scenario(world):
         await world.link(forwards=True)
         await world.until(lambda: world.progress.source_end >= 0)
@@ -129,8 +127,6 @@ def test_refused_forwarding_is_reported_until_it_works_but_not_to_an_earlier_rel
         await world.send(one_batch(b"x"))
         await asyncio.sleep(30)
         assert "needs Write" in world.progress.forwarding_error
-        (for_earlier,) = json.loads(world.node.linking.describe(DescribeLinkProgressRequest(link="old")).report)
-        assert "forwarding_error" not in for_earlier
         del world.log.produce
         await world.send(one_batch(b"x"))
         assert not world.progress.forwarding_error

@@ -4,7 +4,7 @@ from dataclasses import replace
 from uuid import NAMESPACE_OID, uuid5
 
 import pytest
-from automq_broker.metadata.commands import AdvanceStart, DeleteTopic
+from automq_broker.metadata.commands import AdvanceStart
 from automq_broker.offline.survey import OlderMetadata
 from fakes.metadata.meta_world import CLUSTER_ID, MetaWorld
 from unit_broker.objects.objects_support import run, spans, stored
@@ -33,7 +33,7 @@ def names(plan):
 
 def test_an_empty_partition_does_not_inherit_the_log_of_a_deleted_topic():
     world = MetaWorld(nodes=1)
-    world.do(DeleteTopic(topic_id=world.topic("deleted").topic_id, now_ms=1))
+    world.delete_for_good(world.topic("deleted").topic_id)
     plan = planned(replace(tail(0, 3), stream_id=1), older=older(world), objects=(upload(7, 2, "t", 1),))
     assert 1 not in plan.streams
     assert [each.subject for each in plan.left_out] == ["records 0..2 of stream 1 in the WAL"]
@@ -86,7 +86,7 @@ def test_topic_recreated_after_the_snapshot_inherits_no_partition():
 
 def test_deleted_topic_does_not_displace_its_successor_because_of_clock_skew():
     world = MetaWorld(nodes=1)
-    world.do(DeleteTopic(topic_id=world.topic("t").topic_id, now_ms=1))
+    world.delete_for_good(world.topic("t").topic_id)
     topic_id = world.topic("t").topic_id
     plan = planned(older=older(world), objects=(upload(9, 1, "t"), upload(8, 2, "t", topic_id=topic_id)))
     assert spans(stream_of(plan, "t")) == [(0, 5, 8)]
@@ -112,7 +112,7 @@ def test_wal_of_a_displaced_topic_is_reported_as_lost():
 
 def test_the_log_of_a_deleted_topic_is_no_loss():
     world = MetaWorld(nodes=1)
-    world.do(DeleteTopic(topic_id=world.topic("t").topic_id, now_ms=1))
+    world.delete_for_good(world.topic("t").topic_id)
     plan = planned(replace(tail(5, 9), stream_id=1), older=older(world), objects=(upload(7, 1, "t"),))
     assert (plan.losses, plan.topics) == ((), ())
 

@@ -40,7 +40,7 @@ def test_points_survive_a_rescue_and_the_next_sweep(remains):
             await trim(life)
             await life.running.engine.sweeper.sweep_consented(ANY_NUMBER)
             await asyncio.sleep(300)
-            assert features.is_on(life.control.state, features.RESTORE_VERSION)
+            assert features.is_on(life.control.state, "restore.version")
             assert (await take(life)).number == 3
             assert len(world.store.keys(POINTS_PREFIX)) == len(points.confirmed(life.control.state)) == 3
             await assert_complete(world.store)

@@ -9,7 +9,7 @@ import pytest
 from automq_broker.contract.trash import HOLD_CONFIG, PROTECTION_CONFIG
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import successor_topic_id
-from automq_broker.metadata import features, trash
+from automq_broker.metadata import trash
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic
 from automq_broker.metadata.keyspaces import TOPIC_POLICIES, TopicLimits
 from automq_broker.offline.verify import ProgressCallbacks, verify
@@ -121,9 +121,7 @@ def test_swapped_in_topic_keeps_its_name_against_a_namesake_with_higher_stream_i
         async with story.running():
             assert story.state.topic_ids["t"] == first
             assert await story.read("t") == [[b"old", b"new", b"in the WAL"]] * 2
-            if remains == "nothing":  # no object shows that the brokers know the trash
-                assert not features.is_on(story.state, features.TOPIC_VERSION)
-            else:
+            if remains != "nothing":  # without metadata, no object shows that the namesake is in the trash
                 await story.restore(namesake, "rescued-topic-3")
             assert await story.read("rescued-topic-3") == [[b"namesake"]] * 2
 

@@ -24,7 +24,7 @@ from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.state_machine import Append, Now
 from automq_broker.log.epochs import end_offset_for_epoch
 from automq_broker.log.transactions import Aborted
-from automq_broker.metadata import features, json_rows, keyspaces, links, restored
+from automq_broker.metadata import json_rows, keyspaces, links, restored
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.links import Link, LinkedTopic, TopicState
@@ -159,10 +159,6 @@ def test_records_offsets_and_the_trash_do_not_expire_until_the_release():
         )
         assert await release(cluster, Hold.TABLES, Hold.LINKS) == ("retention",)
         assert await what_is_left() == (True, True, True)
-        with pytest.raises(ClientFault, match="release-holds"):
-            features.change(
-                state, [features.Update(features.RESTORE_VERSION, 0, features.Direction.SAFE_DOWNGRADE)], 8, {}
-            )
         assert await release(cluster, *Hold) == await release(cluster, *Hold) == ()
         assert await what_is_left() == (False, False, False)
         purger.cancel()
@@ -189,7 +185,6 @@ def linked_backup():
         for name in ("running", "paused")
     }
     return backup(
-        keyspaces.FEATURE_LEVELS.record({features.LINK_VERSION: 1}),
         keyspaces.LINKS.record(stored),
         topic_config("orders", LINK_CONFIG, json_rows.encode(row)),
     )
@@ -224,7 +219,7 @@ def test_a_selected_topic_leaves_its_link():
 
 def test_partitions_are_spread_over_new_brokers_and_regional_ones_wait_for_a_regional_broker():
     regional = topic_config("orders", durability.TOPIC_CONFIG, "regional")
-    source = backup(keyspaces.FEATURE_LEVELS.record({durability.FEATURE: 1}), regional)
+    source = backup(regional)
 
     async def scenario():
         world = ClusterWorld()

@@ -78,7 +78,7 @@ def test_zones_of_a_persistent_volume(disk, zones, is_free):
 def test_a_volume_is_adopted_in_another_zone_and_its_broker_returns_with_its_own(disk_zones, wal, allowed):
     world, reconciler = cluster(disk_zones, wal=wal)
     assert [each["zone"] for each in world.status["brokers"]] == ZONES
-    assert (world.brokers[2000].is_regional, world.is_durability_enabled) == (bool(wal), bool(wal))
+    assert world.brokers[2000].is_regional == bool(wal)
     lose_zone_c(world)
     (zone,) = zones_of_adopters(world, reconciler)
     assert zone in allowed

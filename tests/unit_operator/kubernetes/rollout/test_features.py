@@ -21,10 +21,13 @@ def test_levels_stay_until_the_resource_asks_and_that_restarts_no_broker():
     world, reconciler = upgrading()
     world.settle(reconciler)
     assert world.features_available == NEW
+    assert world.condition("UpgradePending")["message"] == (
+        "off until spec.featureUpgrades is Automatic: transaction.version"
+    )
     pods = [each["metadata"]["uid"] for each in world.api.of("Pod")]
     world.change(featureUpgrades="Automatic")
     world.settle(reconciler)
-    assert world.features_available == {}
+    assert (world.features_available, world.condition("UpgradePending")) == ({}, {})
     assert [each["metadata"]["uid"] for each in world.api.of("Pod")] == pods
 
 

@@ -89,9 +89,10 @@ def test_idle_cluster_is_asked_once_a_minute_and_only_if_it_has_policies(kafka: 
     assert (world.read, len(kafka.meta.records)) == (["topic-policies"] * reads, records)
 
 
-def test_refusal_of_the_brokers_is_quoted() -> None:
+def test_refusal_of_the_brokers_is_quoted(monkeypatch: pytest.MonkeyPatch) -> None:
     kafka = Topics()
+    monkeypatch.setattr("automq_broker.admin.policy_actions.admin.PAGE_ROWS_MAX", 0)
     kafka.world.change(topicPolicies=[SHOP])
     kafka.world.run(kafka.world.operator(), 2)
     assert reported(kafka)[:2] == ("False", "Refused")
-    assert "topic.version" in reported(kafka)[2]
+    assert "at most 0 topic policies" in reported(kafka)[2]

@@ -31,9 +31,9 @@ def running(nodes: int = 6, **spec: Any) -> tuple[KubeWorld, Reconciler]:
 def settle(world: KubeWorld, reconciler: Reconciler) -> None:
     """Run until three reconciles in a row have changed nothing."""
     for _ in range(30):
-        before = len(world.api.writes), world.is_durability_enabled, len(world.configured)
+        before = len(world.api.writes), len(world.configured)
         world.run(reconciler, 3)
-        if before == (len(world.api.writes), world.is_durability_enabled, len(world.configured)):
+        if before == (len(world.api.writes), len(world.configured)):
             assert world.harmed == []
             return
     raise AssertionError(f"not settled: {world.status}, last writes {world.api.writes[-8:]}")
@@ -47,14 +47,11 @@ def claims(world: KubeWorld) -> list[str]:
     return sorted(each["metadata"]["name"] for each in world.api.of("PersistentVolumeClaim"))
 
 
-def test_adding_a_pool_restarts_nothing_and_waits_for_the_feature_level() -> None:
+def test_adding_a_pool_restarts_nothing() -> None:
     world, reconciler = running(secondPool=None)
-    assert not world.is_durability_enabled
-    assert {"secondPool", "durability"}.isdisjoint(world.status)
+    assert "secondPool" not in world.status
     before, templates = uids(world), [each["spec"]["template"] for each in world.api.of("StatefulSet")]
     world.change(secondPool=S3 | LARGER | {"replicas": 2, "nodeSelector": {}})
-    world.run(reconciler, 1)
-    assert (world.is_durability_enabled, len(world.api.of("StatefulSet"))) == (True, 2)
     settle(world, reconciler)
     assert serving(world) == [0, 500, 1000, 1500]
     assert before.items() <= uids(world).items()
@@ -81,6 +78,17 @@ def test_a_new_cluster_is_ready_only_with_both_pools() -> None:
         world.run(reconciler, 1)
         assert world.condition("Ready").get("status") != "True" or serving(world) == [0, 500]
     assert world.condition("Ready")["status"] == "True"
+
+
+def test_brokers_of_the_last_release_that_ignore_durability_get_no_second_pool() -> None:
+    world = KubeWorld.of()
+    world.is_durability_enabled = False
+    world.create(secondPool=S3 | {"replicas": 1}, brokers={"replicas": 1})
+    settle(world, reconciler := world.operator())
+    assert (serving(world), world.condition("PoolBlocked")["reason"]) == ([0], "BrokersTooOld")
+    world.is_durability_enabled = True
+    settle(world, reconciler)
+    assert (serving(world), world.condition("PoolBlocked")) == ([0, 500], {})
 
 
 def test_each_pool_is_scaled_and_restarted_alone() -> None:

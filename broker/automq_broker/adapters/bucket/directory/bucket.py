@@ -33,7 +33,7 @@ import crc32c
 
 from automq_broker.adapters.bucket.composition import check_copy, check_limits
 from automq_broker.adapters.bucket.directory.errors import translated
-from automq_broker.adapters.bucket.directory.locks import area_lock, shared_root_lock
+from automq_broker.adapters.bucket.directory.locks import area_lock
 from automq_broker.adapters.bucket.part_stream import write_stream
 from automq_broker.adapters.filesystem.files import (
     LIST_PAGE,
@@ -236,8 +236,7 @@ class DirectoryBucket:
     def _link(self, path: Path, target: Path) -> None:
         """Link the file to `target`, or raise FileExistsError. The obstacle may be the temporary directory of `_unlink`."""
         try:
-            with shared_root_lock(self.root):
-                os.link(path, target)
+            os.link(path, target)
         except FileExistsError:
             if target.is_file():
                 raise

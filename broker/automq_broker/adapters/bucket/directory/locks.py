@@ -12,7 +12,7 @@ import fcntl
 import os
 import time
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from automq_broker.objects.keys import PRODUCERS_PREFIX, WAL_PREFIX
@@ -28,16 +28,11 @@ _LOCK_POLL_S = 0.001
 _PER_NODE_PREFIXES = (WAL_PREFIX, PRODUCERS_PREFIX)
 
 
-def shared_root_lock(root: Path) -> AbstractContextManager[None]:
-    """Lock out writers of earlier releases, which have no areas and take this single lock exclusively."""
-    return _flocked(root / _LOCK_FILE, fcntl.LOCK_SH)
-
-
 @contextmanager
 def area_lock(root: Path, path: Path) -> Iterator[None]:
     """Lock out all threads and processes that replace or delete a file in the area of `path`."""
     area = _area(path.relative_to(root))
-    with _flocked(root / f"{_LOCK_FILE}-{area}", fcntl.LOCK_EX), shared_root_lock(root):
+    with _flocked(root / f"{_LOCK_FILE}-{area}", fcntl.LOCK_EX):
         yield
 
 

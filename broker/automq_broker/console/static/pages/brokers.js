@@ -62,7 +62,7 @@ const failover = (isReady) =>
     <span class="muted">Unattended failover</span><${Badge} tone=${isReady ? "good" : "warn"}>${isReady ? "Ready" : "Not ready"}<//>
   </p>`;
 
-/** Older brokers report no utilisation, and a WAL without a bandwidth limit has none. */
+/** A WAL without a bandwidth limit has no utilisation. */
 const utilisation = (load) =>
   Object.entries(load?.utilisation ?? {}).map(([resource, share]) => gauge(RESOURCES[resource] ?? resource, share));
 

@@ -40,7 +40,7 @@ _WAITING_MAX: Final = 10_000
 _REPORT_S: Final = 2.0
 _MOVE_S: Final = 15.0
 _WITH_REASONS: Final = "with reasons"
-"""In the groups of a REPORT request, it asks for [stall, {group: Detail}]. Earlier releases answer {group: text}."""
+"""In the groups of a REPORT request. Without it, a broker of the last release answers in an older form."""
 _PASSING: Final = (SourceError, NotMine, Retry, ClientFault)
 """The errors after which a later attempt may succeed."""
 
@@ -183,9 +183,6 @@ class LinkedGroups:
             match answers.get(node_id):
                 case [stall, found]:
                     details |= found
-                case dict(texts):
-                    stall = ""
-                    details |= {group_id: ("", text) for group_id, text in texts.items()}
                 case _:
                     stall = "it does not answer, so its groups are not listed"
             if stall and node_id in owners:
@@ -241,10 +238,7 @@ class LinkedGroups:
     async def _perform(self, request: LinkedGroupsRequest) -> Any:
         if request.action == _Action.REPORT:
             runner = self._runners.get(request.link)
-            details = runner.details() if runner else {}
-            if _WITH_REASONS in request.groups:
-                return [runner.sync.stall() if runner else "", details]
-            return {group_id: text for group_id, (_, text) in details.items()}
+            return [runner.sync.stall(), runner.details()] if runner else ["", {}]
         try:
             await self._metadata.submit(CATCH_UP)
             if (runner := self._runners.get(request.link)) is None:
