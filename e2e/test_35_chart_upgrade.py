@@ -57,9 +57,9 @@ def released_operator_chart(folder: Path) -> Path:
     return chart
 
 
-def spec_fields(version: Manifest) -> Manifest:
+def spec_fields(version: Manifest) -> dict[str, object]:
     """Return the schemas of the spec's fields in one version of a CRD."""
-    fields: Manifest = version["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]
+    fields: dict[str, object] = version["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]
     return fields
 
 

@@ -31,7 +31,9 @@ def tracked(world: KubeWorld) -> dict[str, Object]:
 
 def test_objects_that_outlive_a_cluster_are_protected() -> None:
     world, reconciler = running_with_tls()
-    expected = dict.fromkeys(["orders-authority", *(f"wal-orders-broker-{each}" for each in range(3))], PROTECTED)
+    expected = dict.fromkeys(
+        ["orders-authority", "orders-internal", *(f"wal-orders-broker-{each}" for each in range(3))], PROTECTED
+    )
     assert tracked(world) == expected
     world.api.remove(world.resource)
     until_gone(world, reconciler)
@@ -40,15 +42,16 @@ def test_objects_that_outlive_a_cluster_are_protected() -> None:
 
 def test_objects_of_an_earlier_release_are_protected_and_nothing_else_changes() -> None:
     world, _ = running_with_tls()
-    for each in tracked(world).values():
-        each.clear()
+    for name, each in tracked(world).items():
+        if name != "orders-internal":  # it got the annotations when it lost its owner
+            each.clear()
     tracked(world)["wal-orders-broker-0"].update({"pv.kubernetes.io/bind-completed": "yes", SYNC: "Prune=confirm"})
     secrets, before = [dict(each["data"]) for each in world.api.of("Secret")], len(world.api.writes)
     world.settle(world.operator())
     found = tracked(world)
     own = found.pop("wal-orders-broker-0")
     assert own == PROTECTED | {"pv.kubernetes.io/bind-completed": "yes", SYNC: "Prune=confirm"}
-    assert list(found.values()) == [PROTECTED] * 3
+    assert list(found.values()) == [PROTECTED] * 4
     assert [each["data"] for each in world.api.of("Secret")] == secrets
     written = {kind for _, kind, _ in world.api.writes[before:]}
     assert written <= {"Secret", "PersistentVolumeClaim", "AutoMQCluster", "Event"}
