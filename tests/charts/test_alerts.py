@@ -112,6 +112,9 @@ def test_runbooks_have_the_standard_sections_and_a_command() -> None:
     for page in RUNBOOKS.glob("AutoMQ*.md"):
         text = page.read_text()
         assert text.startswith(f"# {page.stem}\n"), page.name
+        if "\n## " not in text:  # the alert shares the procedure of another, which the page links to
+            (shared,) = re.findall(r"[Ff]ollow\s\[\w+\]\((AutoMQ\w+\.md)\)", text)
+            text = (RUNBOOKS / shared).read_text()
         assert re.findall(r"^## (.*)$", text, re.MULTILINE) in (HEADINGS, [*HEADINGS, "When to ignore"]), page.name
         check = text.partition("## Check")[2].partition("## Action")[0]
         assert re.search(r"^```bash\n(kubectl |kafka-)|In Prometheus[:,]", check, re.MULTILINE), (
