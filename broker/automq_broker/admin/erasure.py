@@ -94,7 +94,7 @@ class ClusterErasure:
     async def request(self, request: EraseRequest) -> Erasure:
         """Start an erasure unless its key is known, and return its progress.
 
-        Raises NotMine unless this is the controller, and ClientFault for an invalid pattern.
+        Raises NotMine unless this is the controller, and Refused for an invalid pattern.
         """
         if not self._metadata.is_active_controller:
             raise NotMine("only the controller erases")

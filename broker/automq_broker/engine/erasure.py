@@ -16,12 +16,11 @@ from automq_broker.engine.upload.id_allocator import ObjectIds
 from automq_broker.engine.upload.uploader import Uploader
 from automq_broker.engine.wal.eraser import WalEraser
 from automq_broker.engine.wal.trimmer import WalTrimmer
-from automq_broker.kernel.errors import ClientFault, NotMine, Refused, Retry
+from automq_broker.kernel.errors import NotMine, Refused, Retry
 from automq_broker.kernel.ids import ObjectId
 from automq_broker.kernel.regex import compiled
 from automq_broker.metadata.commands import CATCH_UP
 from automq_broker.ports import Metadata
-from automq_broker.wire.codes import ErrorCode
 
 _POLL_S = 5.0
 """The longest wait for a step in one call. It is shorter than the timeout of calls between brokers."""
@@ -45,14 +44,14 @@ class Step(IntEnum):
 
 
 def topic_filter(excluded: Sequence[str]) -> Callable[[str], bool]:
-    """Return whether the records that a topic must keep are reported. Raises ClientFault for an invalid pattern.
+    """Return whether the records that a topic must keep are reported. Raises Refused for an invalid pattern.
 
     Some topics, such as those of Kafka Streams, always have recent tombstones or start inside a batch.
     """
     try:
         patterns = list(map(compiled, excluded))
     except ValueError as wrong:
-        raise ClientFault(ErrorCode.INVALID_REQUEST, f"a pattern of excluded topics is invalid: {wrong}") from wrong
+        raise Refused(f"a pattern of excluded topics is invalid: {wrong}") from wrong
     return lambda topic: not any(each.fullmatch(topic.encode()) for each in patterns)
 
 
@@ -105,7 +104,7 @@ class BrokerEraser:
             job = self._wanted
             try:
                 problems = await self._run_step(job[1], topic_filter(job[2]))
-            except (ClientFault, Retry, NotMine, Refused) as error:
+            except (Retry, NotMine, Refused) as error:
                 problems = [str(error)]
             if len(problems) > _PROBLEMS_MAX:
                 problems[_PROBLEMS_MAX:] = [f"{len(problems) - _PROBLEMS_MAX} more problems"]

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 from automq_broker.contract.restore import Hold
-from automq_broker.kernel.errors import ClientFault
+from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.commands import ConfirmWal, NodeRecovered, NodeStopped, RegisterNode
 from automq_broker.metadata.keyspaces import RESTORE_HOLDS
@@ -184,5 +184,5 @@ async def test_what_an_excluded_topic_must_keep_does_not_fail_it() -> None:
         await life.running.engine.trimmer.advance_start(partition, 1)
         assert len((await erase(life, excluded=("t.+", "other"))).problems) >= 2
         assert (await erase(life, excluded=("other", "t"))).problems == ()
-        with pytest.raises(ClientFault, match="invalid"):
+        with pytest.raises(Refused, match="invalid"):
             await erase(life, excluded=("*-changelog",))
