@@ -1,4 +1,4 @@
-"""Upgrade of the table worker, from the code of release d1614fb7 from the git history.
+"""Upgrade of the table worker, from the code of earlier releases in the git history.
 
 Iceberg stores absolute paths, so the release writes its tables in each run instead of coming from an archive.
 """
@@ -19,7 +19,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from fakes.processes import forked
 from fakes.processes.child_process import ChildProcess, free_ports, wait_until
-from fakes.processes.releases import sources_of
+from fakes.processes.releases import LAST_RELEASE, sources_of
 from fakes.processes.schema_registry import schema_registry
 from fakes.storage.lake import sqlite_lake
 from fakes.table_records import encoder
@@ -56,8 +56,13 @@ class Site:
         self.cluster = Cluster({"bootstrap.servers": broker.bootstrap})
         self.values = {}
 
-    def create(self, topic, value_type, value):
-        config = {tables.ENABLE: "true", tables.COMMIT_INTERVAL_MS: "300", tables.VALUE_TYPE: value_type}
+    def create(self, topic, value_type, value, more=None):
+        config = {
+            tables.ENABLE: "true",
+            tables.COMMIT_INTERVAL_MS: "300",
+            tables.VALUE_TYPE: value_type,
+            **(more or {}),
+        }
         admin = AdminClient({"bootstrap.servers": self.broker.bootstrap})
         admin.create_topics([NewTopic(topic, 1, config=config)])[topic].result()
         self.values[topic] = value
@@ -105,6 +110,9 @@ class Site:
 
     def catch_up(self, sources=None):
         self.send()
+        self.run_worker(sources)
+
+    def run_worker(self, sources=None):
         with self.worker(sources):
             self.wait_for(lambda status: (status.state, status.lag_records) == ("running", 0))
 
@@ -154,3 +162,23 @@ def test_a_table_of_the_release_keeps_its_columns_and_values_after_an_upgrade(si
         assert site.lake.offsets(name) == [(0, 0), (0, 1)]
         assert site.lake.query(name, "SELECT count(_error) FROM t") == [(0,)]
         assert site.lake.query(name, "SELECT count(*) FROM (SELECT DISTINCT * EXCLUDE (_kafka) FROM t)") == [(1,)]
+
+
+@pytest.mark.parametrize("commit", ["d6817e79", LAST_RELEASE])
+def test_an_upsert_table_of_a_release_continues_with_the_same_keys(site, commit, tmp_path):
+    def write(**prices):
+        producer = Producer({"bootstrap.servers": site.broker.bootstrap})
+        for key, value in prices.items():
+            producer.produce("prices", key=key, value=value)
+        assert producer.flush(30) == 0
+
+    sources = sources_of(commit, tmp_path)
+    site.create("prices", "string", None, {"automq.table.topic.upsert.enable": "true", "cleanup.policy": "compact"})
+    write(tea="3", coffee="4", milk="1", juice="2")
+    site.run_worker(sources)
+    write(tea="5", juice=None)
+    site.run_worker(sources)
+    write(coffee="6", milk=None)
+    site.run_worker()
+    rows = site.lake.query(("default", "prices"), "SELECT decode(_key), value FROM t ORDER BY 1")
+    assert rows == [("coffee", "6"), ("tea", "5")]
