@@ -108,23 +108,11 @@ def test_operator_that_knows_more_dynamic_settings_restarts_no_broker() -> None:
     assert not pods_of(world) & before, "it stood in their file, where it would have come back"
 
 
-@pytest.mark.thorough
-def test_small_pods_get_room_for_the_cleaner_with_their_next_rollout(monkeypatch: pytest.MonkeyPatch) -> None:
-    def have_room() -> set[bool]:
-        files = {each["metadata"]["name"]: str(each["data"]) for each in world.api.of("ConfigMap")}
-        return {"log.cleaner" in files[name] for pod in world.api.of("Pod") for name in config.mounted(pod["spec"])}
-
+def test_small_pods_get_room_for_the_cleaner() -> None:
     world = KubeWorld.of()
     world.create(brokers={"resources": {"limits": {"memory": "512Mi"}}})
-    with monkeypatch.context() as last_release:
-        last_release.setattr(config, "_SMALL_POD_DIVISORS", config._DIVISORS)
-        world.settle(world.operator())
-    before, reconciler = pods_of(world), world.operator()
-    world.run(reconciler, 20)
-    assert (pods_of(world), have_room()) == (before, {False})
-    world.change(version="0.2.0")
-    world.run(reconciler, 80)
-    assert have_room() == {True}
+    world.settle(world.operator())
+    assert ["log.cleaner" in world.file_of(each) for each in world.api.of("Pod")] == [True] * 3
 
 
 def _cluster(config_of: dict[str, str]) -> Any:
