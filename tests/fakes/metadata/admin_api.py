@@ -8,6 +8,7 @@ import random
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from urllib.parse import urlsplit
 from uuid import UUID
@@ -100,6 +101,7 @@ def _serve(
     api.serve(metadata, lambda: controller, balancer, sweeper, LiveConfigs(load_settings(), metadata), cost, _quorum)
     api.serve_links(link_control_of(metadata, FixedClock(), Unconnected()))
     api.serve_tables(_EmptyGroups())
+    api.serve_release_effects(SimpleNamespace(metadata=metadata))  # without a hold, it needs no other part of an engine
     collector = PointCollector(
         bucket=MemoryBucket(bucket), metadata=metadata, config=EngineConfig(), clock=FixedClock(), rng=rng
     )
