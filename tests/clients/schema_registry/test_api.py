@@ -1,6 +1,7 @@
 """The routes, status codes and limits of the registry's REST API, on one broker without logins."""
 
 import json
+import select
 import socket
 import subprocess
 import sys
@@ -252,10 +253,18 @@ def test_sizes_beyond_the_limits_are_refused_and_the_message_names_the_limit(res
 def test_unfinished_bodies_hold_bounded_memory_until_their_clients_leave(rest):
     head = f"POST /subjects/known HTTP/1.1\r\nHost: a\r\nContent-Length: {BODY_BYTES_MAX}\r\n\r\n".encode()
     padded = json.dumps({**record("Known", "a"), "padding": "x" * (BODY_BYTES_MAX - 1000)}).encode()
+    unfinished = set()
+
+    def is_limited():
+        # The server can refuse an unfinished body instead of the request below, if it reads both at the same time.
+        unfinished.difference_update(select.select(list(unfinished), [], [], 0)[0])
+        while len(unfinished) < MEMORY_BYTES_MAX // BODY_BYTES_MAX:
+            unfinished.add(connection := stack.enter_context(socket.create_connection(("127.0.0.1", rest.port))))
+            connection.sendall(head + padded)
+        return rest.send("POST", "/subjects/known", padded).status == 429
+
     with ExitStack() as stack:
-        for _ in range(MEMORY_BYTES_MAX // BODY_BYTES_MAX):
-            stack.enter_context(socket.create_connection(("127.0.0.1", rest.port))).sendall(head + padded)
-        wait_until(lambda: rest.send("POST", "/subjects/known", padded).status == 429, 20, "the limit applies")
+        wait_until(is_limited, 20, "the limit applies")
     wait_until(lambda: rest.send("POST", "/subjects/known", padded).status == 200, 20, "the memory is free")
 
 
