@@ -122,6 +122,8 @@ def test_restored_users_stay_after_a_rollback_to_brokers_that_do_not_report_the_
     restore(kafka, lost=("leaver",))
     settle(kafka)
     kafka.world.restored_from = None
-    kafka.world.settle(kafka.world.operator())
+    kafka.world.old_images.add(kafka.world.pod(0)["spec"]["containers"][0]["image"])
+    kafka.world.run(kafka.world.operator(), 3)
+    assert kafka.world.status["restore"]["phase"] == "Complete"
     settle(kafka)
     assert all(kafka.logs_in(*each) for each in passwords.items())
