@@ -7,7 +7,7 @@ from typing import Any
 from automq_broker.contract import admin
 from automq_broker.metadata import features, keyspaces, trash
 from automq_broker.metadata.commands import SetConfigs
-from automq_broker.metadata.rows import ResourceType
+from automq_broker.metadata.rows import ResourceType, is_hidden_config
 from automq_broker.security.acls import AclAuthorizer, Kind, Operation, Resource
 from automq_broker.security.credentials import Credentials
 from automq_operator import kube
@@ -28,7 +28,9 @@ class Topics(EntityFixture):
     def topic(self, name: str) -> tuple[int, dict[str, str]] | None:
         """Return the topic's partition count and configs in Kafka, or None if it does not exist."""
         row = self.meta.state.topic(name)
-        return (len(row.partitions), dict(self.meta.state.configs(ResourceType.TOPIC, name))) if row else None
+        stored = self.meta.state.configs(ResourceType.TOPIC, name)
+        configs = {key: value for key, value in stored.items() if not is_hidden_config(key)}
+        return (len(row.partitions), configs) if row else None
 
     def configure(self, name: str, **configs: str) -> None:
         """Set topic configs, as kafka-configs does."""

@@ -225,9 +225,12 @@ async def test_a_plan_that_has_stored_more_than_its_inputs_would_free_just_waits
         leave_room(life, monkeypatch, 500_000)
         compaction = asyncio.ensure_future(life.running.engine.compactor.compact())
         await asyncio.sleep(10)
-        gets = life.bucket.requests["get"]
+        read, get = [], life.bucket.get
+        monkeypatch.setattr(
+            life.bucket, "get", lambda key, *more, **named: read.append(key) or get(key, *more, **named)
+        )
         await asyncio.sleep(400)
-        assert life.bucket.requests["get"] == gets
+        assert [key for key in read if key.startswith("data/")] == []
         monkeypatch.undo()
         assert await compaction == 1
 

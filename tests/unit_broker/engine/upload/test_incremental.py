@@ -210,7 +210,7 @@ def test_topic_deleted_between_uploads_blocks_no_other(after_s: float) -> None:
             await start(life, "t", "short-lived")
             kept = asyncio.create_task(load(life, "t", every_s=0.2, seconds=20))
             gone = asyncio.create_task(load(life, "short-lived", every_s=0.1, seconds=20))
-            await asyncio.sleep(5 + after_s)
+            await asyncio.sleep(5 + after_s - PUT_S)  # a deletion stores a delta before it commits
             await delete_without_trash(life.control, topic_id=uuid.UUID(int=2), now_ms=1)
             await asyncio.gather(kept, gone, return_exceptions=True)
             assert life.running.engine.uploader.waiting_bytes <= 40 * BATCH_BYTES, "it went on beside the load"

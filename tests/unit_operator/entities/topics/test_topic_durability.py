@@ -1,8 +1,6 @@
 """An AutoMQTopic shows its durability, and is Ready only once the guarantee that it asks for has begun."""
 
-from automq_broker.contract.durability import FEATURE, TOPIC_CONFIG
-from automq_broker.metadata import features
-from automq_broker.metadata.features import Direction, Update
+from automq_broker.contract.durability import TOPIC_CONFIG
 from automq_operator.entities.reconciler import IDLE_S
 from fakes.kubernetes.admission import admit
 from unit_operator.entities.support import Topics
@@ -27,7 +25,6 @@ def test_a_regional_topic_is_ready_once_no_partition_is_open_on_a_disk():
     topics.reconcile()
     assert topics.ready_condition("payments")[:2] == ("False", "Refused")
 
-    topics.meta.do(features.change(topics.meta.state, [Update(FEATURE, 1, Direction.UPGRADE)], 0, {}))
     topics.meta.start(500, volume_handle="data:wal/0000000500/")
     assert topics.reconcile() < IDLE_S
     assert topics.ready_condition("payments")[:2] == ("False", "DurabilityPending")
