@@ -110,7 +110,7 @@ def test_two_thirds_cross_for_clients_that_ignore_zones_and_the_command_names_th
     assert dict(zones.counted() - before) == pytest.approx(expected, rel=0.02)
     assert automq(["cost", "--admin", f"http://127.0.0.1:{zones.brokers[0].admin_port}"]) == OK
     out = capsys.readouterr().out
-    assert re.search(r"orders\?\[2J +User:ANONYMOUS +127.0.0.1 +c +produce", out), out
+    assert re.search(r"orders\\x1b\[2J +User:ANONYMOUS +127.0.0.1 +c +produce", out), out
     assert re.search(r"reader +User:ANONYMOUS +127.0.0.1 +a +fetch", out), out
     assert "rack-aware partitioning (KIP-1123)" in out
 
