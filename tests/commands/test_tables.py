@@ -166,7 +166,9 @@ def test_the_number_of_bad_rows_outlasts_the_worker_and_the_admin_api_shows_it(s
     status = site.status("mixed", "running", lag=0)
     assert (status.bad_rows, status.stored_bad_rows) == (1, 3)
     assert "mixed: bad rows in the table: 3;" in site.automq("tables", "status", "mixed").out
-    with urllib.request.urlopen(f"http://127.0.0.1:{site.broker.admin_port}/v1/tables?after=mixe&limit=1") as page:
+    url = f"http://127.0.0.1:{site.broker.admin_port}/v1/tables?after=mixe&limit=1"
+    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {site.token.read_text()}"})
+    with urllib.request.urlopen(request) as page:
         expected = {"topic": "mixed", "table": "default.mixed", "state": "running", "reason": "", "bad_rows": 3}
         assert json.load(page) == {"tables": [expected], "next": "mixed", "ask": None}
 
