@@ -83,7 +83,7 @@ def test_wal_in_the_bucket_is_recovered_although_a_lower_broker_was_forgotten() 
     del world.brokers[2]
     world.create(brokers={"replicas": 2}, wal={"type": "S3"})
     world.run(world.operator(), 50)
-    assert (world.brokers[3].status, world.brokers[3].open) == (BrokerStatus.STOPPED, 0)
+    assert (world.registered(3).status, world.registered(3).open) == (BrokerStatus.STOPPED, 0)
     assert len(world.api.of("Pod")) == 2
 
 
