@@ -97,7 +97,7 @@ class ClusterOptions:
     """Whether the balancer runs. It is configured far more aggressively than in production."""
     move_pause_s: float
     """The mean pause between two requested reassignments."""
-    survivors_take_over: bool | None = False
+    survivors_take_over: bool = False
     """Whether the controller grants takeovers to survivors. None leaves that to the metadata, which say yes."""
     in_bucket: frozenset[int] = frozenset()
     """The brokers whose WAL is in the bucket although the others have disks."""

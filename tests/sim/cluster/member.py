@@ -181,7 +181,7 @@ class Member(BrokerProcess):
         running, device = self.running, self.running.engine.outside.device
         own = Survivor(self.node_id, running.engine.broker_epoch)
         self.takeovers = TakeoverRunner(self.control, own, self._adopt, self.clock)
-        if self._world.cluster.survivors_take_over is not False:
+        if self._world.cluster.survivors_take_over:
             supervisor.start("takeovers", self.takeovers.run())
         report = LoadReport(
             open_partitions=running.engine.open_partitions,

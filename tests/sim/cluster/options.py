@@ -21,7 +21,7 @@ def expand_cluster(seed: int, minutes: float, brokers: int) -> Options:
         cluster=ClusterOptions(
             brokers=brokers,
             has_disks=has_disks,
-            survivors_take_over=False if has_disks else None,
+            survivors_take_over=not has_disks,
             session_s=session_s,
             heartbeat_s=session_s / 6,
             restart_grace_s=rng.choice((0.0, 2.0, 6.0)),

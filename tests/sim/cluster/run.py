@@ -73,7 +73,7 @@ class ClusterRun(Run):
     async def _lasting_fault(self) -> None:
         """See Run. Without WALs in the bucket less can go wrong, so few of those seeds spend the time."""
         rng, cluster = Random(f"lasting {self._options.seed}"), self._world.cluster
-        if rng.random() < (_LASTING_WITH_DISKS if cluster.survivors_take_over is False else _LASTING_IN_BUCKET):
+        if rng.random() < (_LASTING_IN_BUCKET if cluster.survivors_take_over else _LASTING_WITH_DISKS):
             await lasting.inject_one(self._world, self._progress, rng)
 
     def _progress(self) -> int:
