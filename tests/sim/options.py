@@ -98,7 +98,7 @@ class ClusterOptions:
     move_pause_s: float
     """The mean pause between two requested reassignments."""
     survivors_take_over: bool = False
-    """Whether the controller grants takeovers to survivors. None leaves that to the metadata, which say yes."""
+    """Whether the controller grants takeovers to survivors."""
     in_bucket: frozenset[int] = frozenset()
     """The brokers whose WAL is in the bucket although the others have disks."""
 

@@ -16,7 +16,7 @@ PARTITIONS, UPLOADS = 8, 10
 
 
 async def trickled(life: Life) -> None:
-    partitions = await opened(life, PARTITIONS)
+    partitions = await opened(life, PARTITIONS, segment_ms=str(HOUR_S * 1000))
     for _ in range(UPLOADS):
         await asyncio.gather(*(put(life, each, {b"k": b"v"}) for each in partitions))
         await upload(life)

@@ -46,7 +46,7 @@ def test_frequently_due_partitions_cause_only_a_few_rewrites_of_a_record() -> No
     async def scenario() -> None:
         config = dataclasses.replace(CONFIG, cleaning=CleaningConfig(interval_s=1e9))
         async with World().life(config=config) as life:
-            partitions, engine = await opened(life, 20), life.running.engine
+            partitions, engine = await opened(life, 20, segment_ms="3600000"), life.running.engine
             produced = longest_s = 0
             for turn in range(60):
                 begun = partitions[: turn + 1]

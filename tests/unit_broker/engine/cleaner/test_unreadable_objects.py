@@ -168,7 +168,7 @@ WRITTEN = [(b"gone", b"1"), (b"gone", None), (b"k", b"1"), (b"k", b"2"), (b"k", 
 async def stored(world: World, partitions: int) -> list[RangeRow]:
     """Upload each record of an idempotent producer separately, and return the ranges of the first partition."""
     async with world.life(config=SMALL) as life:
-        all_of_them = await opened(life, partitions)
+        all_of_them = await opened(life, partitions, segment_ms=str(HOUR_S * 1000))
         for number, (key, value) in enumerate(WRITTEN):
             record = Record(timestamp=LoopClock().now_ms(), key=key, value=value)
             for partition in all_of_them:
