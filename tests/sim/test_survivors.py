@@ -305,8 +305,8 @@ def grants_while_all_wals_stall(monkeypatch):
         return attempt
 
     async def script(world):
-        delays_s.append(14)
-        await asyncio.sleep(14)
+        delays_s.append(18)
+        await asyncio.sleep(18)
         delays_s.clear()
         grants.extend(world.grants)
 
