@@ -93,7 +93,6 @@ def test_survivors_serve_each_acknowledged_record_of_a_killed_broker_once(broker
 
 
 @pytest.mark.thorough
-@pytest.mark.skip_in_ci
 def test_a_killed_takeover_can_be_rerun_even_if_the_dead_broker_was_controller(brokers, tmp_path):
     create_topic(brokers[0].bootstrap, TOPIC, partitions=PARTITIONS)
     (dead,) = [broker for broker in brokers if broker.status()["controller"]["role"] == "holder"]

@@ -101,7 +101,6 @@ def brokers(store, tmp_path):
 
 
 @pytest.mark.thorough
-@pytest.mark.skip_in_ci
 def test_takeover_of_a_wal_in_the_bucket_needs_no_volume(store, brokers, tmp_path, capsys):
     create_topic(brokers[0].bootstrap, "load", partitions=PARTITIONS)
     dead, survivor = brokers[1], brokers[0]

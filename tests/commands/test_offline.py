@@ -144,7 +144,6 @@ def test_rescue_from_objects_alone_brings_every_topic_and_record_back(left: Path
 
 
 @pytest.mark.thorough
-@pytest.mark.skip_in_ci
 def test_rescue_brings_back_what_only_the_wal_of_a_killed_broker_holds(left: Path) -> None:
     broker = started(left)
     produce(broker, "orders", ["late 0", "late 1"], partition=0)
@@ -202,7 +201,6 @@ def test_rescue_is_not_misled_by_the_log_of_another_cluster(left: Path) -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.skip_in_ci
 def test_rescue_takes_nothing_from_the_head_of_another_cluster(left: Path) -> None:
     """Its metadata have no row for these streams, which would pass for deleted."""
     trial = started(left / "trial")

@@ -86,7 +86,6 @@ def test_diskless_broker_that_starts_during_the_outage_creates_no_new_cluster(tm
 
 
 @pytest.mark.thorough
-@pytest.mark.skip_in_ci
 def test_a_later_automq_up_without_disks_makes_no_new_cluster_either(tmp_path: Path) -> None:
     up = UpProcess(tmp_path, wal="s3")
     bucket, away = up.data / "bucket", tmp_path / "away"

@@ -33,6 +33,8 @@ BACKLOG_BYTES, BACKLOG_BATCHES, BACKLOG_PARTITIONS = 512 * MIB, 20_000, 50
 """The dead broker's WAL has eight times the bytes at which it normally uploads, and this many small batches besides."""
 LOAD_BYTES_PER_S = 20 * MIB
 DEAD, SURVIVOR, CONTROLLER = 1, 2, 3
+REGIONAL = {"automq.durability": "regional"}
+"""Other topics would move to the broker with the disk."""
 
 pytestmark = [
     pytest.mark.thorough,
@@ -130,9 +132,9 @@ def metric(broker, name):
 def test_a_survivor_with_full_caches_and_its_child_stay_within_the_default_memory_limit(cluster, capsys):
     dead, survivor, controller = cluster.brokers
     bootstrap = controller.bootstrap
-    cluster.make_topic("own", [SURVIVOR] * 4)
+    cluster.make_topic("own", [SURVIVOR] * 4, REGIONAL)
     for topic in ("large", "small"):
-        cluster.make_topic(topic, [DEAD] * BACKLOG_PARTITIONS)
+        cluster.make_topic(topic, [DEAD] * BACKLOG_PARTITIONS, REGIONAL)
 
     own = Writer(bootstrap, "own", 4)
     own.send((TAIL_BYTES + BLOCK_BYTES) // 95_000, 100_000)

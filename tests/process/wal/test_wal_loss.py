@@ -79,7 +79,6 @@ def test_broker_with_a_new_wal_waits_at_most_a_session_for_its_previous_process(
 
 
 @pytest.mark.thorough
-@pytest.mark.skip_in_ci
 def test_copy_in_place_of_the_wal_is_refused(tmp_path: Path) -> None:
     broker = crashed(tmp_path)
     wal = wal_of(broker)
@@ -112,7 +111,6 @@ def test_the_volume_is_known_by_an_identity_outside_the_file(tmp_path: Path) -> 
 
 
 @pytest.mark.thorough
-@pytest.mark.skip_in_ci
 def test_original_wal_recovers_everything(tmp_path: Path) -> None:
     broker = crashed(tmp_path)
     broker.start()
