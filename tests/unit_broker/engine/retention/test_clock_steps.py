@@ -9,7 +9,7 @@ import pytest
 from automq_broker.controller.clock import ClusterClock
 from automq_broker.metadata import points
 from automq_broker.metadata.commands import DeleteTopic
-from automq_broker.metadata.points import AddPoint, ConfirmPoint
+from automq_broker.metadata.points import AddPoint, ConfirmPoint, confirmed
 from automq_broker.wire import records
 from fakes.engine.engine_world import Life, World
 from fakes.virtual_time import LoopClock, SteppedClock, run_virtual
@@ -79,6 +79,7 @@ def test_point_can_be_taken_while_a_jump_waits():
         await life.control.submit(AddPoint(request_id=uuid.UUID(int=1), now_ms=clock.now_ms(), keep_ms=DAY_MS))
         await life.running.engine.point_collector.collect()
         await life.control.submit(ConfirmPoint(number=1))
+        assert [each.number for each in confirmed(life.control.state)] == [1]
 
     play(scenario)
 
