@@ -1,4 +1,4 @@
-"""A model of the cut of a restore point (`admin.point_cut`), small enough to visit every reachable state.
+"""A model of the cut of a restore point (`cluster_jobs.point_cut`), small enough to visit every reachable state.
 
 Two brokers have three logs. Any log may be uploaded, any hold may expire, the data partition may move, and a broker may be
 replaced while it still answers. One of two applications runs meanwhile. Each confirmed snapshot is restored and checked.

@@ -88,7 +88,7 @@ RARE = {
     "automq_erasure_oldest_age_seconds": "a scan after a deletion: unit_broker/engine/object_compaction/test_erasure.py",
     "automq_erasure_rewritten_bytes_total": "the same",
     "automq_forgotten_producers_total": "above 18000 producers: unit_broker/engine/producer_state/test_producer_budget.py",
-    "automq_orphans_held_back_bytes": "with many unknown objects: unit_broker/admin/test_erasure.py",
+    "automq_orphans_held_back_bytes": "with many unknown objects: unit_broker/cluster_jobs/test_erasure.py",
     "automq_trash_purged_early_total": "above 10000 topics in the trash",
     "automq_clock_skew_seconds": "with a wrong clock; see test_wrong_clock.py",
     "automq_group_lag_omitted": "above 20000 rows",

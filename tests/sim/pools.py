@@ -97,7 +97,7 @@ class PoolsRun(TransactionRun):
         """Check a record before it is replayed, and the state that the records before it produced."""
         state = self._world.truth.state
         if isinstance(record, StreamOpened) and not (stream := state.streams[record.stream_id]).is_open:
-            topic = state.topics_by_id[stream.topic_id].name
+            topic = state.stored_topics[stream.topic_id].name
             if self._is_regional(topic):
                 self._regional_opens += 1
                 if record.node_id not in self._in_bucket:
@@ -105,7 +105,7 @@ class PoolsRun(TransactionRun):
                     self._checker.fail(Violation(f"D1: {what}"))
         for stream in state.streams.values():
             if stream.is_open and stream.owner not in self._in_bucket and stream.topic_id not in state.trash:
-                topic = state.topics_by_id[stream.topic_id].name
+                topic = state.stored_topics[stream.topic_id].name
                 if finish(durability_status.of_topic(state, topic)).effective == "regional":
                     self._checker.fail(Violation(f"D2: {topic} is reported regional and is open at {stream.owner}"))
 

@@ -21,17 +21,17 @@ from pydantic import ValidationError
 from automq_broker.admin import cluster_views as views
 from automq_broker.admin.cluster_actions import ClusterActions, UnknownBroker
 from automq_broker.admin.cost import ClusterCost
-from automq_broker.admin.erasure import ClusterErasure
 from automq_broker.admin.failover_report import FailoverReport
 from automq_broker.admin.http import Handler, Request, Response, Routes, describe_validation_error, problem
 from automq_broker.admin.openapi import description
 from automq_broker.admin.point_calls import PointCalls, PointRefused, PointRequest, list_points
 from automq_broker.admin.policy_actions import policies
-from automq_broker.admin.restore_holds import release_effects
 from automq_broker.admin.table_views import table_page
 from automq_broker.admin.token import Token
 from automq_broker.admin.topic_actions import topics
 from automq_broker.admin.trash_calls import TrashRefused, trash_page
+from automq_broker.cluster_jobs.erasure import ClusterErasure
+from automq_broker.cluster_jobs.restore_holds import release_effects
 from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.contract import admin
 from automq_broker.contract.admin import refusals

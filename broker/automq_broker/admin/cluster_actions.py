@@ -11,11 +11,12 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from operator import attrgetter
 
-from automq_broker.admin import policy_actions, restore_holds, user_actions
+from automq_broker.admin import policy_actions, user_actions
 from automq_broker.admin.cluster_views import tally
 from automq_broker.admin.topic_actions import TopicActions
 from automq_broker.admin.trash_calls import TrashRequest
 from automq_broker.cluster.balance import Move
+from automq_broker.cluster_jobs import restore_holds
 from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.contract import admin
 from automq_broker.contract.admin.restore import ClusterHolds, ReleaseClusterHoldsRequest
@@ -335,7 +336,7 @@ def _log_lost_partitions(
     for stream_id, end in ends.items():
         stream = state.streams.get(stream_id)
         if stream is not None:
-            topic = state.topics_by_id[stream.topic_id].name
+            topic = state.stored_topics[stream.topic_id].name
             found.append(admin.LostBehind(topic=topic, partition=stream.partition, committed_end=end))
         yield _ROW_COST
     found.sort(key=attrgetter("topic", "partition"))

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 
-from automq_broker.admin.restore_holds import restored_from
+from automq_broker.cluster_jobs.restore_holds import restored_from
 from automq_broker.contract import admin
 from automq_broker.contract.durability import WalKind
 from automq_broker.kernel.errors import ClientFault
@@ -115,7 +115,7 @@ def _internal_partitions(state: State) -> dict[int, Counter[str]]:
     found: dict[int, Counter[str]] = {}
     for name in INTERNAL_TOPICS:
         topic_id = state.topic_ids.get(name)
-        for stream_id in () if topic_id is None else state.topics_by_id[topic_id].streams:
+        for stream_id in () if topic_id is None else state.stored_topics[topic_id].streams:
             stream = state.streams[stream_id]
             found.setdefault(stream.owner if stream.is_open else stream.assigned, Counter())[name] += 1
     return found
@@ -175,7 +175,7 @@ def _rows_after(state: State, topic_name: str, index: int) -> Iterator[tuple[str
     names = sorted(state.topic_ids)
     for name in names[bisect_left(names, topic_name) :]:
         if (topic_id := state.topic_ids.get(name)) is not None:
-            for stream_id in state.topics_by_id[topic_id].streams[index + 1 if name == topic_name else 0 :]:
+            for stream_id in state.stored_topics[topic_id].streams[index + 1 if name == topic_name else 0 :]:
                 if (stream := state.streams.get(stream_id)) is not None:
                     yield name, stream
 
@@ -212,7 +212,7 @@ def _is_settled(stream: Stream) -> bool:
 
 
 def _move(state: State, stream: Stream) -> admin.Move:
-    topic = state.topics_by_id.get(stream.topic_id)
+    topic = state.stored_topics.get(stream.topic_id)
     return admin.Move(
         topic=topic.name if topic else str(stream.topic_id),
         partition=stream.partition,

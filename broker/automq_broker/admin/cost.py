@@ -76,7 +76,7 @@ class ClusterCost:
             stream = state.streams.get(stream_id)
             if stream is not None and stream.topic_id in state.trash:
                 trash_bytes += stream.stored_bytes()
-            elif stream is not None and (topic := state.topics_by_id.get(stream.topic_id)) is not None:
+            elif stream is not None and (topic := state.stored_topics.get(stream.topic_id)) is not None:
                 stored[topic.name] += stream.stored_bytes()
             await slicer.spend(_ROW_COST)
         return stored, trash_bytes

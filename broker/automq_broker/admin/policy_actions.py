@@ -79,7 +79,7 @@ def _with_usage(
         yield 1
     for name in _with_prefix(names, policy.prefix):
         yield _TOPIC_COST
-        if name not in state.topic_ids or (topic := state.topics_by_id[state.topic_ids[name]]).is_internal:
+        if name not in state.topic_ids or (topic := state.stored_topics[state.topic_ids[name]]).is_internal:
             continue
         topics += 1
         partitions += len(topic.streams)

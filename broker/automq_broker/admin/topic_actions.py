@@ -55,7 +55,7 @@ def topics(state: State, *, after: str = "", limit: int = admin.PAGE_ROWS_MAX) -
     # ORDER: `created` is read with the names, so that it never claims a topic that the page lacks.
     names, created = sorted(state.topic_ids), state.next_stream_id
     del names[: bisect_right(names, after)]
-    existing = (state.topics_by_id[state.topic_ids[name]] for name in names[:limit] if name in state.topic_ids)
+    existing = (state.stored_topics[state.topic_ids[name]] for name in names[:limit] if name in state.topic_ids)
     policy, rows = Policy(state), []
     for topic in existing:
         rows.append((yield from _topic(state, topic, policy)))

@@ -13,7 +13,6 @@ from automq_broker.admin.api import ClusterApi
 from automq_broker.admin.broker_status import BrokerStatus, MemoryBudgets, ServingBroker
 from automq_broker.admin.cleaner_samples import cleaner_samples
 from automq_broker.admin.cost import ClusterCost
-from automq_broker.admin.erasure import ClusterErasure
 from automq_broker.admin.exposition import Metrics, Source, in_steps
 from automq_broker.admin.http import AdminServer, Request, Response, Routes, problem
 from automq_broker.admin.loop_lag import LoopLagMonitor
@@ -28,6 +27,7 @@ from automq_broker.assembly.console import BrokerConsole
 from automq_broker.assembly.inter_broker import InterBroker
 from automq_broker.assembly.listeners import admin_tls
 from automq_broker.assembly.wal import wal_bandwidth
+from automq_broker.cluster_jobs.erasure import ClusterErasure
 from automq_broker.contract import admin, readiness
 from automq_broker.contract.http_hosts import is_loopback
 from automq_broker.contract.local import LINK_TOKEN_FILE

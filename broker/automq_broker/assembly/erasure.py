@@ -1,7 +1,7 @@
 """Sets up `automq cluster erase`: serves its steps on this broker, and drives them when this broker is the controller."""
 
-from automq_broker.admin.erasure import ClusterErasure
 from automq_broker.assembly.inter_broker import InterBroker
+from automq_broker.cluster_jobs.erasure import ClusterErasure
 from automq_broker.engine.erasure import Step
 from automq_broker.engine.lifecycle.startup import RunningEngine
 from automq_broker.handlers.controller_rpc import ERASE_STEP

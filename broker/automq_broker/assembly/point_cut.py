@@ -3,8 +3,8 @@
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from automq_broker.admin.point_cut import ClusterCut
 from automq_broker.assembly.inter_broker import InterBroker
+from automq_broker.cluster_jobs.point_cut import ClusterCut
 from automq_broker.coordinators.transactions import TransactionCoordinators
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.point_hold import PointHold, Step

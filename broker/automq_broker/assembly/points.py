@@ -1,8 +1,8 @@
 """Sets up restore points: the admin API's calls, and the task that takes a point when this broker is the controller."""
 
 from automq_broker.admin.point_calls import PointCalls
-from automq_broker.admin.point_cut import ClusterCut
-from automq_broker.admin.point_taker import PointTaker
+from automq_broker.cluster_jobs.point_cut import ClusterCut
+from automq_broker.cluster_jobs.point_taker import PointTaker
 from automq_broker.controller.node import MetadataNode
 from automq_broker.engine.lifecycle.startup import RunningEngine
 

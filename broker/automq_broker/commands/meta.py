@@ -92,7 +92,7 @@ def _wanted(state: "State", topics: tuple[str, ...], streams: tuple[int, ...]) -
         topic_ids = [*filter(None, [state.topic_ids.get(name)]), *state.trash_ids.get(name, ())]
         if not topic_ids:
             raise Refused(f"no topic {name!r} in the metadata")
-        wanted.update(stream_id for each in topic_ids for stream_id in state.topics_by_id[each].streams)
+        wanted.update(stream_id for each in topic_ids for stream_id in state.stored_topics[each].streams)
     for stream_id in streams:
         if stream_id not in state.streams:
             raise Refused(f"no stream {stream_id} in the metadata")
@@ -161,7 +161,7 @@ def _trash(_head: "Head", state: "State", wanted: "set[int] | None") -> Iterator
 
 
 def _trashed_topics(state: "State") -> "list[TopicRow]":
-    return [state.topic_row(state.topics_by_id[topic_id]) for topic_id in state.trash]
+    return [state.topic_row(state.stored_topics[topic_id]) for topic_id in state.trash]
 
 
 def _streams(_head: "Head", state: "State", wanted: "set[int] | None") -> Iterator[Row]:

@@ -92,7 +92,7 @@ class MarkerSender:
             state = self._metadata.state
             for name, index in markers.partitions:
                 for topic_id in trash.namesakes(state, name):
-                    streams.update(state.topics_by_id[topic_id].streams[index : index + 1])
+                    streams.update(state.stored_topics[topic_id].streams[index : index + 1])
         return set(map(StreamId, streams))
 
     def send(self, due: Iterable[PendingMarker]) -> None:

@@ -107,12 +107,12 @@ class ShareCoordinators:
         return self.runtime.shard(partition_for(group_id, len(topic.partitions)))
 
     def _partition_count(self, topic_id: UUID) -> int:
-        topic = self._metadata.state.topics_by_id.get(topic_id)
+        topic = self._metadata.state.stored_topics.get(topic_id)
         return 0 if topic is None else len(topic.streams)
 
     def _stream(self, key: TopicIdPartition) -> Stream:
         state = self._metadata.state
-        return state.streams[StreamId(state.topics_by_id[key.topic_id].streams[key.partition])]
+        return state.streams[StreamId(state.stored_topics[key.topic_id].streams[key.partition])]
 
     def _loaded(self, shard: Shard[ShareCoordinator]) -> None:
         handle = shard.handle

@@ -57,7 +57,7 @@ class TopicMetadataView:
         """See groups.topic_metadata.Topics."""
         state = self._state()
         topic_id = state.topic_ids.get(name)
-        return None if topic_id is None else Topic(topic_id, len(state.topics_by_id[topic_id].streams))
+        return None if topic_id is None else Topic(topic_id, len(state.stored_topics[topic_id].streams))
 
     def name_of(self, topic_id: UUID) -> str | None:
         """See groups.topic_metadata.Topics."""
@@ -93,13 +93,13 @@ class TrashView:
         state = self._state()
         if (current := trash.current_id(state, topic_id)) is None:
             return None
-        return TopicLocation(current, None if current in state.trash else state.topics_by_id[current].name)
+        return TopicLocation(current, None if current in state.trash else state.stored_topics[current].name)
 
     def find_by_time(self, name: str, wall_ms: int) -> TopicLocation | None:
         """See Trash."""
         state = self._state()
         for topic_id in trash.namesakes(state, name):
-            if state.topics_by_id[topic_id].created_ms <= wall_ms <= state.trash[topic_id].deleted_ms:
+            if state.stored_topics[topic_id].created_ms <= wall_ms <= state.trash[topic_id].deleted_ms:
                 return TopicLocation(topic_id, None)
         return None
 

@@ -1,6 +1,6 @@
 """One broker's part of `automq cluster erase`: the steps that the controller asks each broker to run, in order.
 
-`admin.erasure` drives the steps and checks the result.
+`cluster_jobs.erasure` drives the steps and checks the result.
 """
 
 import asyncio
@@ -146,7 +146,7 @@ class BrokerEraser:
         for stream_id, end in sorted(ends.items()):
             if (stream := state.streams.get(stream_id)) is None or stream.topic_id in state.trash:
                 continue
-            if is_reported(name := state.topics_by_id[stream.topic_id].name):
+            if is_reported(name := state.stored_topics[stream.topic_id].name):
                 problems.append(
                     f"{name}-{stream.partition} starts inside a batch, whose deleted "
                     f"records stay until all records below offset {end} are deleted"

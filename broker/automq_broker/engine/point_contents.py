@@ -95,7 +95,7 @@ class PointContents:
         names: set[str] = set()
         slicer = TimeSlicer()
         for stream in streams:
-            topic = point.topics_by_id[stream.topic_id]
+            topic = point.stored_topics[stream.topic_id]
             name = original_name(topic.name)
             if not topic.is_internal and name not in names:
                 stored = sum(span.records for span in stream.rows_from(0, len(stream.ends)))

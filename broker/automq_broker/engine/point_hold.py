@@ -1,6 +1,6 @@
 """One broker's part in taking a restore point: the steps that make its uploads consistent with those of all others.
 
-`admin.point_cut` explains the protocol, and runs each step on all brokers before it starts the next.
+`cluster_jobs.point_cut` explains the protocol, and runs each step on all brokers before it starts the next.
 """
 
 import asyncio

@@ -246,7 +246,7 @@ def registered(state: StateTables, command: RegisterNode, epoch: int) -> tuple[C
         upserts[command.node_id] = RegisteredWal(epoch, wal.kind, wal.durability)
     policy = Policy(state)
     if not policy.has_brokers(wal.durability):  # the first broker of its pool
-        has_topics = any(not topic.is_internal for topic in state.topics_by_id.values())
+        has_topics = any(not topic.is_internal for topic in state.stored_topics.values())
         if policy.has_brokers(Durability.REGIONAL) and has_topics:
             upserts[_FIRST_POOL] = Durability.REGIONAL
         elif _FIRST_POOL in DURABILITY.read(state) and state.nodes:

@@ -36,7 +36,7 @@ class Finding(NamedTuple):
 def check_draft(base: State, draft: State) -> Steps[None]:
     """Raise Bug, naming the invariant, unless `draft` may be committed on top of `base`. Neither may change meanwhile."""
     _raise_first(_counters(draft), _counters_never_fall(base, draft))
-    for topic_id in draft.topics_by_id.touched():
+    for topic_id in draft.stored_topics.touched():
         _raise_first(_topics(draft, [topic_id]))
         yield _ROW_COST
     gained: Counter[int] = Counter()
@@ -58,7 +58,7 @@ def findings(state: State) -> list[Finding]:
     """Check every row of the state, and return all violations."""
     return [
         *_counters(state),
-        *_topics(state, state.topics_by_id),
+        *_topics(state, state.stored_topics),
         *_names_are_unique(state),
         *_streams(state, state.streams),
         *_nodes(state, state.nodes),
@@ -80,7 +80,7 @@ def _nodes_and_objects(base: State, draft: State) -> Iterator[Finding]:
 
 
 def _counters(state: State) -> Iterator[Finding]:
-    if len(state.topic_ids) + len(state.trash) != len(state.topics_by_id):
+    if len(state.topic_ids) + len(state.trash) != len(state.stored_topics):
         yield Finding("names and topics are one to one", f"{len(state.topic_ids)} names")
     if min(state.last_epoch, state.next_stream_id, state.next_object_id, state.next_producer_id) < 0:
         yield Finding("counters are not negative", str(state.last_epoch))
@@ -94,7 +94,7 @@ def _counters_never_fall(base: State, draft: State) -> Iterator[Finding]:
 
 def _topics(state: State, topic_ids: Iterable[object]) -> Iterator[Finding]:
     for topic_id in topic_ids:
-        topic = state.topics_by_id.get(topic_id)  # type: ignore[call-overload]
+        topic = state.stored_topics.get(topic_id)  # type: ignore[call-overload]
         trashed = state.trash.get(topic_id)  # type: ignore[call-overload]
         if trashed is not None and (topic is None or topic.name != trash_name(trashed.name, topic.topic_id)):
             yield Finding("a trashed topic has its stored name", f"{trashed.name} with the id {topic_id}")
@@ -111,14 +111,14 @@ def _topics(state: State, topic_ids: Iterable[object]) -> Iterator[Finding]:
 
 
 def _names_are_unique(state: State) -> Iterator[Finding]:
-    live = (topic for topic in state.topics_by_id.values() if topic.topic_id not in state.trash)
+    live = (topic for topic in state.stored_topics.values() if topic.topic_id not in state.trash)
     expected = {key: topic.topic_id for topic in live if (key := collision_key(topic.name))}
     if expected != dict(state.collisions):
         yield Finding("no two names collide", str(expected.keys() ^ state.collisions.keys()))
     indexed = {(name, topic_id) for name, ids in state.trash_ids.items() for topic_id in ids}
     if indexed != {(trashed.name, topic_id) for topic_id, trashed in state.trash.items()}:
         yield Finding("the trash's index of names matches", f"{len(indexed)} names, {len(state.trash)} topics")
-    partitions = sum(len(topic.streams) for topic in state.topics_by_id.values())
+    partitions = sum(len(topic.streams) for topic in state.stored_topics.values())
     if partitions != len(state.streams):
         yield Finding("one stream per partition", f"{partitions} partitions, {len(state.streams)} streams")
     counts = Counter(stream.assigned for stream in state.streams.values())
@@ -133,7 +133,7 @@ def _streams(state: State, stream_ids: Iterable[int]) -> Iterator[Finding]:
             continue
         if stream_id >= state.next_stream_id:
             yield Finding("ids are below their counter", f"stream {stream_id}")
-        if stream.topic_id not in state.topics_by_id:
+        if stream.topic_id not in state.stored_topics:
             yield Finding("one stream per partition", f"stream {stream_id} has no topic")
         name = _wrong_owner(state, stream) or _wrong_bounds(stream) or _wrong_ranges(stream) or _wrong_opens(stream)
         if name is not None:

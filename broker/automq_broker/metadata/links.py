@@ -278,7 +278,7 @@ def adopted_ms(state: StateTables, link_name: str, topic_id: UUID) -> int | None
 
 def linked_ms(state: StateTables, link_name: str, topic_id: UUID) -> int:
     """Return when the link created or adopted one of its topics."""
-    return adopted_ms(state, link_name, topic_id) or state.topics_by_id[topic_id].created_ms
+    return adopted_ms(state, link_name, topic_id) or state.stored_topics[topic_id].created_ms
 
 
 def gap_of(state: StateTables, link: Link, name: str, topic_id: UUID, index: int) -> Gap | None:

@@ -79,7 +79,7 @@ def _keep(state: State, older: State) -> None:
 
 def _add_topic(state: State, row: TopicRow, streams: Mapping[StreamId, StreamRow]) -> None:
     ids = array("q", [partition.stream_id for partition in row.partitions])
-    state.topics_by_id[row.topic_id] = Topic(
+    state.stored_topics[row.topic_id] = Topic(
         row.topic_id, row.name, is_internal=row.is_internal, created_ms=row.created_ms, streams=ids
     )
     if row.topic_id not in state.trash:
@@ -128,6 +128,6 @@ def _entry(row: ObjectRow, live_ranges: int) -> bytes:
 
 
 _REBUILT: Final = frozenset({
-    "nodes", "forgotten", "topics_by_id", "topic_ids", "collisions", "streams", "object_entries", "deleting_entries",
+    "nodes", "forgotten", "stored_topics", "topic_ids", "collisions", "streams", "object_entries", "deleting_entries",
     "blocks", "config_rows", "partition_counts", "range_counts", "trash", "trash_ids", "pinned",
 })  # fmt: skip

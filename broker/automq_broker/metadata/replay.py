@@ -139,7 +139,7 @@ def _volume_given_up(state: StateTables, record: VolumeGivenUp) -> None:
 
 
 def _topic_added(state: StateTables, record: TopicAdded) -> None:
-    state.topics_by_id[record.topic_id] = Topic(
+    state.stored_topics[record.topic_id] = Topic(
         record.topic_id, record.name, is_internal=record.is_internal, created_ms=record.created_ms, streams=array("q")
     )
     state.add_name(record.name, record.topic_id)
@@ -151,7 +151,7 @@ def _partitions_added(state: StateTables, record: PartitionsAdded) -> None:
 
 
 def _add_streams(state: StateTables, topic_id: UUID, first_stream_id: int, owners: "array[int]") -> None:
-    topic = state.topics_by_id.own(topic_id)
+    topic = state.stored_topics.own(topic_id)
     for stream_id, owner in enumerate(owners, first_stream_id):
         state.streams[stream_id] = Stream(stream_id, topic.topic_id, len(topic.streams), owner)
         topic.streams.append(stream_id)
@@ -164,7 +164,7 @@ def _add_streams(state: StateTables, topic_id: UUID, first_stream_id: int, owner
 
 
 def _topic_removed(state: StateTables, record: TopicRemoved) -> None:
-    topic = state.topics_by_id[record.topic_id]
+    topic = state.stored_topics[record.topic_id]
     used: Counter[int] = Counter()
     for stream_id in topic.streams:
         stream = state.streams[stream_id]
@@ -173,7 +173,7 @@ def _topic_removed(state: StateTables, record: TopicRemoved) -> None:
         state.count_placement(stream.assigned, stream.owner, -1)
         del state.streams[stream_id]
     _release(state, used, record.since_ms)
-    del state.topics_by_id[record.topic_id]
+    del state.stored_topics[record.topic_id]
     if record.topic_id in state.trash:
         _remove_from_trash(state, record.topic_id)
     else:
@@ -183,7 +183,7 @@ def _topic_removed(state: StateTables, record: TopicRemoved) -> None:
 
 
 def _topic_trashed(state: StateTables, record: TopicTrashed) -> None:
-    topic = state.topics_by_id.own(record.topic_id)
+    topic = state.stored_topics.own(record.topic_id)
     _remove_name(state, topic)
     trashed = TrashedTopic(name=topic.name, deleted_ms=record.deleted_ms, purge_ms=record.purge_ms)
     state.add_to_trash(record.topic_id, trashed)
@@ -191,15 +191,15 @@ def _topic_trashed(state: StateTables, record: TopicTrashed) -> None:
 
 
 def _topic_restored(state: StateTables, record: TopicRestored) -> None:
-    topic = state.topics_by_id.own(record.topic_id)
+    topic = state.stored_topics.own(record.topic_id)
     _remove_from_trash(state, record.topic_id)
     _rename(state, topic, record.name)
     state.add_name(record.name, record.new_topic_id)
     state.prefix_counts.add(topic, len(topic.streams))
     if record.new_topic_id != record.topic_id:
-        del state.topics_by_id[record.topic_id]
+        del state.stored_topics[record.topic_id]
         topic.topic_id = record.new_topic_id
-        state.topics_by_id[record.new_topic_id] = topic
+        state.stored_topics[record.new_topic_id] = topic
         for stream_id in topic.streams:
             state.streams.own(stream_id).topic_id = record.new_topic_id
 

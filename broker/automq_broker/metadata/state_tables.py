@@ -31,15 +31,15 @@ from automq_broker.metadata.tables import PinnedObjects, Stream, Table, Topic, o
 class StateTables:
     """The in-memory tables of the cluster metadata (brokers, topics, partition logs, S3 objects, configs), with queries.
 
-    The packed tables (`streams`, `topics_by_id`, `object_entries`, ...) are meant for this package and the controller.
+    The packed tables (`streams`, `stored_topics`, `object_entries`, ...) are meant for this package and the controller.
     Other code reads immutable values through the methods and properties.
     """
 
     __slots__ = (
         "blocks", "cluster_id", "collisions", "config_rows", "deleting_entries", "forgotten", "last_epoch",
         "next_object_id", "next_producer_id", "next_stream_id", "nodes", "object_entries", "partition_counts",
-        "pinned", "placement_counts", "prefix_counts", "range_counts", "stops_until_ms", "streams", "topic_ids",
-        "topic_rows", "topics_by_id", "trash", "trash_ids", "trashed_or_restored",
+        "pinned", "placement_counts", "prefix_counts", "range_counts", "stops_until_ms", "stored_topics", "streams",
+        "topic_ids", "topic_rows", "trash", "trash_ids", "trashed_or_restored",
     )  # fmt: skip
 
     def __init__(self, cluster_id: str) -> None:
@@ -53,7 +53,7 @@ class StateTables:
         self.nodes: Table[NodeId, NodeRow] = Table()
         self.forgotten: Table[NodeId, NodeRow] = Table()
         """The unregistered nodes (`ForgetNode`), which are kept so that their volumes are still checked."""
-        self.topics_by_id: Table[UUID, Topic] = Table(Topic.copy)
+        self.stored_topics: Table[UUID, Topic] = Table(Topic.copy)
         """The topics that have streams. SAFETY: this includes trashed ones, which clients must not see."""
         self.trash: Table[UUID, TrashedTopic] = Table()
         self.trash_ids: Table[str, tuple[UUID, ...]] = Table()
@@ -75,7 +75,7 @@ class StateTables:
 
         Settled streams are not counted.
         """
-        self.prefix_counts = PrefixCounts(self.topic_ids, self.topics_by_id)
+        self.prefix_counts = PrefixCounts(self.topic_ids, self.stored_topics)
         self.range_counts: Table[int, int] = Table()
         """Live ranges, by the node that wrote their objects."""
         self.topic_rows: dict[UUID, TopicRow] = {}
@@ -120,17 +120,17 @@ class StateTables:
 
     def stored_topic(self, topic_id: UUID) -> TopicRow | None:
         """The topic with this id, also if it is in the trash, where it has its stored name."""
-        topic = self.topics_by_id.get(topic_id)
+        topic = self.stored_topics.get(topic_id)
         return None if topic is None else self.topic_row(topic)
 
     def live_topic(self, topic_id: UUID) -> Topic | None:
         """The packed topic with this id, unless it is in the trash."""
-        return None if topic_id in self.trash else self.topics_by_id.get(topic_id)
+        return None if topic_id in self.trash else self.stored_topics.get(topic_id)
 
     def topics(self) -> Iterator[TopicRow]:
         """All topics, by name."""
         for name in sorted(self.topic_ids):
-            yield self.topic_row(self.topics_by_id[self.topic_ids[name]])
+            yield self.topic_row(self.stored_topics[self.topic_ids[name]])
 
     def topic_row(self, topic: Topic) -> TopicRow:
         """Return the row of a packed topic.
@@ -299,7 +299,7 @@ class ObjectsView(Mapping[ObjectId, ObjectRow]):
 
 
 TABLES: Final = (
-    "nodes", "forgotten", "topics_by_id", "topic_ids", "collisions", "streams", "object_entries", "deleting_entries", "blocks",
+    "nodes", "forgotten", "stored_topics", "topic_ids", "collisions", "streams", "object_entries", "deleting_entries", "blocks",
     "config_rows", "partition_counts", "range_counts", "trash", "trash_ids", "pinned",
 )  # fmt: skip
 

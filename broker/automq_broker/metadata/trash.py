@@ -171,15 +171,15 @@ def removal(state: StateTables, topic_id: UUID, now_ms: int) -> tuple[Record, ..
 
 def former_ids(state: StateTables, topic_id: UUID) -> list[UUID]:
     """Return the ids that a topic had before its restores under other names."""
-    if RENAMED_AT_CONFIG not in state.configs(ResourceType.TOPIC, state.topics_by_id[topic_id].name):
+    if RENAMED_AT_CONFIG not in state.configs(ResourceType.TOPIC, state.stored_topics[topic_id].name):
         return []
     return [former for former, current in FORMER_TOPIC_IDS.read(state).items() if current == topic_id]
 
 
 def current_id(state: StateTables, topic_id: UUID) -> UUID | None:
     """Return the id that a live or trashed topic has now, given any id that it has had. None means that it is purged."""
-    current = topic_id if topic_id in state.topics_by_id else FORMER_TOPIC_IDS.get(state, topic_id)
-    return current if current in state.topics_by_id else None
+    current = topic_id if topic_id in state.stored_topics else FORMER_TOPIC_IDS.get(state, topic_id)
+    return current if current in state.stored_topics else None
 
 
 def _is_empty(state: StateTables, stream: Stream) -> bool:
@@ -189,7 +189,7 @@ def _is_empty(state: StateTables, stream: Stream) -> bool:
 
 def unsettled(state: StateTables, topic_id: UUID) -> Iterator[Stream]:
     """Yield the streams of a trashed topic that a broker still has to upload, or to write transaction markers to."""
-    streams = map(state.streams.__getitem__, state.topics_by_id[topic_id].streams)
+    streams = map(state.streams.__getitem__, state.stored_topics[topic_id].streams)
     return (stream for stream in streams if not stream.is_settled)
 
 
@@ -206,7 +206,7 @@ def namesakes(state: StateTables, name: str) -> tuple[UUID, ...]:
 def last_namesake(state: StateTables, name: str) -> Topic | None:
     """Return the trashed topic with this name that was deleted last."""
     ids = namesakes(state, name)
-    return state.topics_by_id[ids[-1]] if ids else None
+    return state.stored_topics[ids[-1]] if ids else None
 
 
 def entries(state: StateTables) -> Steps[list[TrashEntry]]:
@@ -224,7 +224,7 @@ def entry(state: StateTables, topic_id: UUID) -> Steps[TrashEntry | None]:
     trashed = state.trash.get(topic_id)
     if trashed is None:
         return None
-    stream_ids, size_bytes, has_settled = state.topics_by_id[topic_id].streams, 0, True
+    stream_ids, size_bytes, has_settled = state.stored_topics[topic_id].streams, 0, True
     for count, stream_id in enumerate(stream_ids, 1):
         if (stream := state.streams.get(stream_id)) is not None:
             size_bytes += stream.stored_bytes()
@@ -248,7 +248,7 @@ def restored_epoch(configs: Mapping[str, str]) -> int:
 
 def next_epoch(state: StateTables, stream: Stream) -> int:
     """Return the leader epoch at which a stream is opened next."""
-    configs = state.configs(ResourceType.TOPIC, state.topics_by_id[stream.topic_id].name)
+    configs = state.configs(ResourceType.TOPIC, state.stored_topics[stream.topic_id].name)
     return max(stream.epoch + 1, restored_epoch(configs))
 
 
@@ -270,7 +270,7 @@ def epochs_of_restored_topic(state: StateTables, topic: Topic, name: str) -> dic
     Clients ignore metadata with a lower epoch.
     """
     live = [state.topic_ids[name]] if name in state.topic_ids else []
-    known = map(state.topics_by_id.__getitem__, {topic.topic_id, *live, *namesakes(state, name)})
+    known = map(state.stored_topics.__getitem__, {topic.topic_id, *live, *namesakes(state, name)})
     unused = max(state.streams[stream_id].epoch for stream_id in topic.streams) + 1
     skipped = range(unused, _above(state, known) + EPOCHS_LEFT_TO_PURGED)
     return _skipping(state.configs(ResourceType.TOPIC, topic.name), skipped)

@@ -30,7 +30,7 @@ def loss_of(state: State, stream_id: StreamId, start: int, end: int, *, is_trans
     """Return the loss of a stream's offsets [start, end), without those that were deleted anyway."""
     stream = state.streams[stream_id]
     return Loss(
-        topic=state.topics_by_id[stream.topic_id].name,
+        topic=state.stored_topics[stream.topic_id].name,
         partition=stream.partition,
         first_offset=max(start, stream.start_offset),
         last_offset=end - 1,

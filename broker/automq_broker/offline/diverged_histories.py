@@ -96,7 +96,7 @@ def known_streams(older: State | None) -> KnownStreams:
 
 
 def _name(stream: Stream, older: State) -> str:
-    return f"{older.topics_by_id[stream.topic_id].name}-{stream.partition}"
+    return f"{older.stored_topics[stream.topic_id].name}-{stream.partition}"
 
 
 def contested_ids(rescued: Rescued, older: State | None) -> set[StreamId]:
@@ -117,7 +117,9 @@ def without_replaced_topics(rescued: Rescued, older: State | None) -> Rescued:
             if stream.stream_id in older.streams:
                 in_place.add(stream.topic_id)
         elif (
-            known is not None and known != stream.topic_id and older.topics_by_id[known].created_ms >= stream.created_ms
+            known is not None
+            and known != stream.topic_id
+            and older.stored_topics[known].created_ms >= stream.created_ms
         ):
             earlier.add(stream.topic_id)
     earlier -= in_place

@@ -154,7 +154,7 @@ class _Planner:
 
     def _take_older_topics(self) -> None:
         older = self._older
-        for row in map(older.topic_row, older.topics_by_id.values()) if older else ():
+        for row in map(older.topic_row, older.stored_topics.values()) if older else ():
             self._topics[row.topic_id] = PlannedTopic(
                 topic_id=row.topic_id,
                 name=row.name,
@@ -223,7 +223,7 @@ class _Planner:
         SAFETY: an internal topic's partition count comes from the older metadata if possible. Another count would map
         groups to other partitions.
         """
-        is_known = self._older is not None and topic.topic_id in self._older.topics_by_id
+        is_known = self._older is not None and topic.topic_id in self._older.stored_topics
         least = 0 if is_known else self._partitions_of.get(topic.name, 0)
         count = max([*(index + 1 for index in topic.streams), least])
         if least:
@@ -297,7 +297,7 @@ class _Planner:
 
         SAFETY: the broker's defaults could delete records that they should keep.
         """
-        known = self._older.topics_by_id if self._older else ()
+        known = self._older.stored_topics if self._older else ()
         unknown = [each for each in self._topics.values() if not each.is_internal and each.topic_id not in known]
         for topic in unknown:
             topic.configs = {"cleanup.policy": ""}
@@ -370,7 +370,7 @@ class _Planner:
 
         A partition that lost its stream id keeps the offsets and epochs that its consumers know.
         """
-        known = self._older.topics_by_id.get(topic.topic_id) if self._older else None
+        known = self._older.stored_topics.get(topic.topic_id) if self._older else None
         if self._older is None or known is None or partition >= len(known.streams):
             return None
         former = StreamId(known.streams[partition])

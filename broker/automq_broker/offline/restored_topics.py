@@ -60,12 +60,12 @@ class CurrentNames:
 
     def _follow_uploads(self, uploads: Sequence[SliceIndex]) -> None:
         older = self._older
-        for topic in older.topics_by_id.values() if older else ():
+        for topic in older.stored_topics.values() if older else ():
             self._labels[topic_lineage(topic.topic_id)] = _Label(topic.topic_id, topic.name)
         for piece in uploads:
             lineage = topic_lineage(piece.topic_id)
             known = self._labels.get(lineage)
-            if older is None or known is None or known.topic_id not in older.topics_by_id:
+            if older is None or known is None or known.topic_id not in older.stored_topics:
                 self._labels[lineage] = _Label(piece.topic_id, piece.topic)
             elif known != (piece.topic_id, piece.topic) and _is_newer(piece, known, older):
                 self._move_to_trash(known)
@@ -76,7 +76,7 @@ class CurrentNames:
         if is_trash_name(label.name):
             return
         self._labels[topic_lineage(label.topic_id)] = label._replace(name=trash_name(label.name, label.topic_id))
-        if self._older is not None and label.topic_id in self._older.topics_by_id:
+        if self._older is not None and label.topic_id in self._older.stored_topics:
             self._older.replay(TopicTrashed(deleted_ms=self._now_ms, purge_ms=self._now_ms, topic_id=label.topic_id))
 
     def _restore(self, older: State, topic_id: UUID, label: _Label) -> None:

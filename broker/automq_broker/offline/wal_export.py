@@ -80,7 +80,7 @@ def _first_unknown_stream(state: State, cluster_id: str) -> int:
     origin = restored.origin(state)
     if origin is None or state.cluster_id == cluster_id:
         return state.next_stream_id
-    older = (each for each in state.topics_by_id.values() if each.created_ms < origin.restored_ms)
+    older = (each for each in state.stored_topics.values() if each.created_ms < origin.restored_ms)
     ids = (stream_id for topic in older for stream_id in topic.streams)
     return 1 + max((each for each in ids if state.streams[each].epoch >= origin.restored_ms // 60_000), default=0)
 
@@ -143,7 +143,7 @@ class WalExport:
             if reason := self._why_skipped(stream, about):
                 self.skipped[reason] += about.count
                 continue
-            topic = None if stream is None else original_name(self._state.topics_by_id[stream.topic_id].name)
+            topic = None if stream is None else original_name(self._state.stored_topics[stream.topic_id].name)
             partition = None if stream is None else stream.partition
             origin = {
                 "topic": topic,
@@ -162,7 +162,7 @@ class WalExport:
     def _why_skipped(self, stream: Stream | None, about: RecordHeader) -> str:
         if stream is None:
             return "" if self._with_deleted_topics or about.stream_id >= self._first_unknown else "deleted"
-        if self._state.topics_by_id[stream.topic_id].is_internal:
+        if self._state.stored_topics[stream.topic_id].is_internal:
             return "internal"
         key = about.stream_id, about.stream_epoch
         if key not in self._ends:

@@ -37,7 +37,7 @@ def cluster_of(size: Size) -> State:
     state = world.state
     for first in range(0, size.partitions, _TOPIC_PARTITIONS):
         topic = Topic(UUID(int=first + 1), f"topic-{first}", is_internal=False, created_ms=1, streams=array("q"))
-        state.topics_by_id[topic.topic_id] = topic
+        state.stored_topics[topic.topic_id] = topic
         state.topic_ids[topic.name] = topic.topic_id
         for number in range(first, min(first + _TOPIC_PARTITIONS, size.partitions)):
             owner = FIRST_NODE + number % size.brokers

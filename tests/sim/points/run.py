@@ -3,8 +3,8 @@
 import asyncio
 from typing import Any
 
-from automq_broker.admin.point_taker import PointTaker
 from automq_broker.assembly.point_cut import CutService
+from automq_broker.cluster_jobs.point_taker import PointTaker
 from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.ports import PeerUnavailable

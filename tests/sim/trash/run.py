@@ -126,7 +126,7 @@ class _TrashRun(Run):
             topic.name
             for topic in self._topics.trashed()
             if state is None
-            or any(state.streams[each].assigned != NO_NODE for each in state.topics_by_id[topic.topic_id].streams)
+            or any(state.streams[each].assigned != NO_NODE for each in state.stored_topics[topic.topic_id].streams)
         ]
 
     def _overdue(self) -> list[str]:

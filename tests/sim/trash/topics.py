@@ -68,7 +68,7 @@ class Topics:
         if (state := self._scene.world.agreed_on()) is None:
             return
         for topic in self.all:
-            if topic.first_stream is None and (created := state.topics_by_id.get(topic.topic_id)) is not None:
+            if topic.first_stream is None and (created := state.stored_topics.get(topic.topic_id)) is not None:
                 topic.first_stream = created.streams[0]
             if topic.first_stream is not None and not topic.is_gone:
                 self._follow(topic, state)

@@ -98,8 +98,8 @@ def name_of_no_topic(state):
 
 
 def two_names(state):
-    topic = next(iter(state.topics_by_id.values()))
-    state.topics_by_id.own(topic.topic_id).name = "other"
+    topic = next(iter(state.stored_topics.values()))
+    state.stored_topics.own(topic.topic_id).name = "other"
 
 
 def node_epoch_beyond_counter(state):

@@ -111,7 +111,7 @@ class MetadataMachine(RuleBasedStateMachine):
 
     @rule(pick=PICKS, total=SMALL, node_id=NODES, kind=st.sampled_from(["grow", "delete", "assign", "assign"]))
     def change_topic(self, pick, total, node_id, kind):
-        topic_id = self.pick(self.world.state.topics_by_id, pick, UUID(int=1))
+        topic_id = self.pick(self.world.state.stored_topics, pick, UUID(int=1))
         if kind == "grow":
             self.send(c.CreatePartitions(topic_id=topic_id, total=total))
         elif kind == "delete" and pick % 3 == 0:

@@ -176,7 +176,7 @@ def test_the_topics_are_scanned_once_for_any_number_of_commits(world, monkeypatc
     monkeypatch.setattr(Table, "__iter__", lambda table: scans.append(table) or iterate(table))
     for number in range(50):
         world.topic(f"t{number}")
-    assert sum(table is world.state.topic_ids or table is world.state.topics_by_id for table in scans) == 1
+    assert sum(table is world.state.topic_ids or table is world.state.stored_topics for table in scans) == 1
 
 
 def test_the_counts_follow_random_changes(world):

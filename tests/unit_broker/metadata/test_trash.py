@@ -93,7 +93,7 @@ def test_trashed_topic_is_gone_for_clients_and_its_name_is_free(world):
         ReleaseHold(topic_id=topic.topic_id),
     ):
         assert refusal(world, command).code == ErrorCode.UNKNOWN_TOPIC_ID
-    stored_name = state.topics_by_id[topic.topic_id].name
+    stored_name = state.stored_topics[topic.topic_id].name
     change = commands.SetConfigs(resource_type=ResourceType.TOPIC, resource_name=stored_name, deletes=("retention.ms",))
     assert refusal(world, change).code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     assert world.topic("my_orders").configs == {}
@@ -126,7 +126,7 @@ def test_topic_config_only_shortens_the_time_in_the_trash(world, cluster, own, k
 
 def test_internal_topics_skip_the_trash(world):
     delete(world, filled(world, "scratch", is_internal=True))
-    assert not world.state.topics_by_id
+    assert not world.state.stored_topics
 
 
 def test_a_cluster_of_an_earlier_release_has_the_trash_unless_it_is_turned_off():

@@ -3,7 +3,7 @@
 from random import Random
 from uuid import uuid4
 
-from automq_broker.admin.point_taker import PointTaker
+from automq_broker.cluster_jobs.point_taker import PointTaker
 from fakes.virtual_time import LoopClock
 
 

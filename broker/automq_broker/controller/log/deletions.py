@@ -69,4 +69,4 @@ def _is_guarded(record: ConfigsChanged, created: set[str]) -> bool:
 
 
 def _is_repartition_topic(state: State, topic_id: UUID) -> bool:
-    return state.topics_by_id[topic_id].name.endswith(_REPARTITION_SUFFIX)
+    return state.stored_topics[topic_id].name.endswith(_REPARTITION_SUFFIX)

@@ -231,7 +231,7 @@ class OpenPartitions:
         for record in records:
             if isinstance(record, meta_records.TopicTrashed | meta_records.TopicRestored):
                 topic_id = record.new_topic_id if isinstance(record, meta_records.TopicRestored) else record.topic_id
-                topic = self._metadata.state.topics_by_id.get(topic_id)
+                topic = self._metadata.state.stored_topics.get(topic_id)
                 for stream_id in topic.streams if topic else ():
                     if (partition := self.by_stream.get(StreamId(stream_id))) is not None:
                         self._follow_trash(partition)
@@ -239,7 +239,7 @@ class OpenPartitions:
     def _follow_trash(self, partition: Partition) -> None:
         """Withdraw a partition whose topic is in the trash, or was restored since the partition was opened."""
         state = self._metadata.state
-        topic = state.topics_by_id[state.streams[partition.stream_id].topic_id]
+        topic = state.stored_topics[state.streams[partition.stream_id].topic_id]
         first_epoch = trash.restored_epoch(state.configs(ResourceType.TOPIC, topic.name))
         is_current = topic.topic_id not in state.trash and partition.stream_epoch >= first_epoch
         if is_current or not partition.takes_markers:

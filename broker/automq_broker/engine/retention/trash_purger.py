@@ -96,7 +96,7 @@ class TrashPurger:
             if trashed.deleted_ms > now_ms:
                 self._misdated[topic_id] = seen_at.get(topic_id, now)
                 now_ms = trashed.deleted_ms + int((now - self._misdated[topic_id]) * 1000)
-            topic = state.topics_by_id[topic_id]
+            topic = state.stored_topics[topic_id]
             lifetime_ms = trashed.deleted_ms - topic.created_ms
             found.append(_Candidate(topic_id, trashed, len(topic.streams), trashed.purge_ms - now_ms, lifetime_ms))
         return found

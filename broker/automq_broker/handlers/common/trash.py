@@ -67,7 +67,7 @@ class TrashActions:
         if swapped is not None:
             self._check_deletion_enabled()
         if name != trashed.name:
-            configs = state.configs(ResourceType.TOPIC, state.topics_by_id[topic_id].name)
+            configs = state.configs(ResourceType.TOPIC, state.stored_topics[topic_id].name)
             check_registry_is_on(configs, self.broker_configs)
         # The new id depends only on the request, so two brokers that get the same request agree on it.
         new_id = topic_id if name == trashed.name else successor_topic_id(topic_id, uuid5(topic_id, name))

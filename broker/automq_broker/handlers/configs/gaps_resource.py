@@ -29,7 +29,7 @@ async def entries(resource_name: str, context: RequestContext) -> list[ConfigRow
     state = context.services.metadata.state
     if name not in state.topic_ids:
         raise ClientFault(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name[:249]}' does not exist.")
-    return await run_sliced(_rows(state, list(map(StreamId, state.topics_by_id[state.topic_ids[name]].streams))))
+    return await run_sliced(_rows(state, list(map(StreamId, state.stored_topics[state.topic_ids[name]].streams))))
 
 
 def _rows(state: StateTables, stream_ids: list[StreamId]) -> Steps[list[ConfigRow]]:

@@ -59,7 +59,7 @@ def entries(resource_name: str, context: RequestContext) -> Steps[list[ConfigRow
     rows = yield from mapped(
         lambda topic: read_only_row(str(topic.topic_id), topic.model_dump_json()), topics, _ROW_COST
     )
-    live = state.topics_by_id[state.topic_ids[name]] if name in state.topic_ids else None
+    live = state.stored_topics[state.topic_ids[name]] if name in state.topic_ids else None
     retention_ms = trash.cluster_retention_ms(state) if live is None else trash.retention_ms(state, live)
     return [read_only_row(RETENTION_CONFIG, str(retention_ms)), *rows]
 
@@ -143,7 +143,7 @@ async def _partitions_in_trash(request: RestoreRequest | PurgeRequest, name: str
         return 0
     if trashed.name != name:
         raise not_in_trash(request.topic_id)
-    return len(state.topics_by_id[request.topic_id].streams)
+    return len(state.stored_topics[request.topic_id].streams)
 
 
 def _require(operation: Operation, name: str, is_allowed: bool) -> None:

@@ -47,7 +47,7 @@ def _obstacle(state: State, link: Link, topic: SourceTopic) -> tuple[str, str] |
         return _adoption_obstacle(link, topic, local)
     key = collision_key(topic.name)
     if key is not None and key in state.collisions:
-        other = state.topics_by_id[state.collisions[key]].name
+        other = state.stored_topics[state.collisions[key]].name
         return "NameCollision", f"its name collides with the local topic {other}"
     return None
 

@@ -237,7 +237,7 @@ class Linking:
             link=link,
             row=row,
             reached_at=self._clock.monotonic(),
-            reached_ms=self._engine.metadata.state.topics_by_id[partition.topic_id].created_ms,
+            reached_ms=self._engine.metadata.state.stored_topics[partition.topic_id].created_ms,
         )
         follower.reached_ms = max(follower.reached_ms, follower.caught_up_ms)
         if follower.caught_up_ms == UNCHECKED_MS:

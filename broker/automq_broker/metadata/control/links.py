@@ -149,7 +149,7 @@ def change(state: StateTables, command: ChangeLinkedTopics) -> Decision[None]:
 
 
 def _change_one(state: StateTables, wanted: TopicChange) -> tuple[Record, ...]:
-    topic = state.topics_by_id.get(wanted.topic_id)
+    topic = state.stored_topics.get(wanted.topic_id)
     present = None if topic is None else links.linked(state.configs(ResourceType.TOPIC, topic.name))
     if topic is None or present is None:
         raise NotMine(f"no linked topic has the id {wanted.topic_id}")
@@ -182,7 +182,7 @@ def seal(state: StateTables, command: SealPartitions) -> Decision[None]:
             ends.setdefault(stream.topic_id, {})[stream.partition] = each.end
     records = []
     for topic_id, sealed in ends.items():
-        topic, row = state.topics_by_id[topic_id], _row_of(state, topic_id)
+        topic, row = state.stored_topics[topic_id], _row_of(state, topic_id)
         assert row is not None
         cut_offsets = _updated(row.cut_offsets, sealed, len(topic.streams), NOT_SEALED)
         records.append(_stored(topic.name, replace(row, cut_offsets=cut_offsets)))
@@ -198,7 +198,7 @@ def mark_caught_up(state: StateTables, command: MarkCaughtUp) -> Decision[None]:
     records = []
     for topic_id, marked in times.items():
         if (row := _row_of(state, topic_id)) is not None:
-            topic = state.topics_by_id[topic_id]
+            topic = state.stored_topics[topic_id]
             caught_up_ms = _updated(row.caught_up_ms, marked, len(topic.streams), 0)
             records.append(_stored(topic.name, replace(row, caught_up_ms=caught_up_ms)))
     return Decision(tuple(records), None)
@@ -209,7 +209,7 @@ def _updated(values: tuple[int, ...], changes: Mapping[int, int], count: int, ab
 
 
 def _row_of(state: StateTables, topic_id: UUID) -> LinkedTopic | None:
-    return links.linked(state.configs(ResourceType.TOPIC, state.topics_by_id[topic_id].name))
+    return links.linked(state.configs(ResourceType.TOPIC, state.stored_topics[topic_id].name))
 
 
 def _stored(topic_name: str, row: LinkedTopic) -> ConfigsChanged:

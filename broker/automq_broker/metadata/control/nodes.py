@@ -222,7 +222,7 @@ def describe(state: StateTables, streams: list[Stream]) -> str:
     """Format streams with their committed ends for an error message."""
     named = []
     for stream in streams[:NAMED_STREAMS_MAX]:
-        topic = state.topics_by_id.get(stream.topic_id)
+        topic = state.stored_topics.get(stream.topic_id)
         name = topic.name if topic else str(stream.topic_id)
         named.append(f"{name}-{stream.partition} (stream {stream.stream_id}) at {stream.committed_end}")
     more = len(streams) - len(named)

@@ -43,7 +43,7 @@ def reassign(
         is_arriving = stream.is_open and stream.owner != node_id
         must_leave = is_arriving and (
             (not calls_off and state.is_cordoned(stream.owner))
-            or not policy.may_lead(stream.owner, state.topics_by_id[stream.topic_id].name)
+            or not policy.may_lead(stream.owner, state.stored_topics[stream.topic_id].name)
         )
         if not stream.is_open or must_leave:
             orphans[stream.topic_id].append(stream_id)
@@ -52,7 +52,7 @@ def reassign(
     pools = {wanted: _heirs(policy, wanted, node_id, heirs) for wanted in Durability}
     added: Counter[int] = Counter()
     for topic_id, stream_ids in orphans.items():
-        if pool := pools[policy.wanted(state.topics_by_id[topic_id].name)]:
+        if pool := pools[policy.wanted(state.stored_topics[topic_id].name)]:
             for stream_id, heir in zip(stream_ids, spread(state, topic_id, len(stream_ids), pool, added), strict=True):
                 given[heir].append(stream_id)
     return tuple(StreamsAssigned(node_id=heir, stream_ids=given[heir]) for heir in sorted(given))
@@ -68,7 +68,7 @@ def heir_of(state: StateTables, stream: Stream) -> tuple[StreamsAssigned, ...]:
     if stream.assigned == stream.owner or (target is not None and target.status is NodeStatus.ACTIVE):
         return ()
     policy = Policy(state)
-    heirs = policy.leaders(policy.wanted(state.topics_by_id[stream.topic_id].name), without=stream.assigned)
+    heirs = policy.leaders(policy.wanted(state.stored_topics[stream.topic_id].name), without=stream.assigned)
     if not heirs:
         return ()
     heir = min(heirs, key=lambda each: (each == stream.owner, state.partition_counts.get(each, 0), each))
@@ -84,7 +84,7 @@ def _heirs(
 
 def spread(state: StateTables, topic_id: UUID, count: int, pool: Sequence[NodeId], added: Counter[int]) -> list[int]:
     """Choose brokers of `pool` for `count` partitions of a topic, and count them in `added`, the plan's extra load."""
-    own = Counter(state.streams[stream_id].assigned for stream_id in state.topics_by_id[topic_id].streams)
+    own = Counter(state.streams[stream_id].assigned for stream_id in state.stored_topics[topic_id].streams)
     candidates = [
         Candidate(
             node_id=each,

@@ -30,7 +30,7 @@ def open_stream(state: StateTables, command: OpenStream) -> Decision[Opened]:
     if not stream.epoch < command.stream_epoch <= trash.next_epoch(state, stream):
         raise NotMine(f"stream {stream.stream_id} is at epoch {stream.epoch}, {command.stream_epoch} is not the next")
     if not is_own:
-        Policy(state).check_may_lead(node.node_id, state.topics_by_id[stream.topic_id].name)
+        Policy(state).check_may_lead(node.node_id, state.stored_topics[stream.topic_id].name)
     first_offset = max(stream.committed_end, command.log_end)
     record = StreamOpened(
         stream_id=stream.stream_id,

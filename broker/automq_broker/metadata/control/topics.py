@@ -101,7 +101,7 @@ def check_name_is_free(state: StateTables, name: str) -> None:
         raise ClientFault(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' already exists.")
     key = collision_key(name)
     if key is not None and key in state.collisions:
-        other = state.topics_by_id[state.collisions[key]].name
+        other = state.stored_topics[state.collisions[key]].name
         raise ClientFault(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Topic '{name}' collides with existing topic: {other}")
 
 
@@ -289,7 +289,7 @@ def assign(state: StateTables, command: AssignStreams) -> Decision[None]:
             topic_ids[stream.topic_id] = None
     policy = durability.Policy(state)
     for topic_id in topic_ids:
-        policy.check_may_lead(command.node_id, state.topics_by_id[topic_id].name)
+        policy.check_may_lead(command.node_id, state.stored_topics[topic_id].name)
     return Decision((StreamsAssigned(node_id=command.node_id, stream_ids=moved),) if moved else (), None)
 
 
@@ -301,7 +301,7 @@ def _check_may_leave(state: StateTables, stream: Stream) -> None:
     if stream.assigned not in state.nodes and stream.assigned != UNPLACED:
         raise ClientFault(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            f"Partition {state.topics_by_id[stream.topic_id].name}-{stream.partition} waits for broker {stream.assigned} "
+            f"Partition {state.stored_topics[stream.topic_id].name}-{stream.partition} waits for broker {stream.assigned} "
             "since a rescue: its WAL may hold the newest records. Start that broker, on an empty log if its own is lost.",
         )
 
@@ -311,7 +311,7 @@ def _choose_owners(state: StateTables, count: int, new: _NewPartitions) -> "arra
 
     Raises ClientFault(INVALID_REPLICATION_FACTOR), as Kafka does when no broker can hold a replica.
     """
-    policy, topic = durability.Policy(state), state.topics_by_id.get(new.topic_id)
+    policy, topic = durability.Policy(state), state.stored_topics.get(new.topic_id)
     own = Counter(state.streams[stream_id].assigned for stream_id in topic.streams) if topic else Counter()
     for status in (NodeStatus.ACTIVE, NodeStatus.RECOVERING):
         candidates = [

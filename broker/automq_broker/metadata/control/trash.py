@@ -35,7 +35,7 @@ from automq_broker.wire.codes import ErrorCode
 def restore(state: StateTables, command: RestoreTopic) -> Decision[None]:
     """Restore a trashed topic, and assign its settled partitions to brokers."""
     trashed = _trashed(state, command.topic_id)
-    topic, is_renamed = state.topics_by_id[command.topic_id], command.name != trashed.name
+    topic, is_renamed = state.stored_topics[command.topic_id], command.name != trashed.name
     swapped = _check_name(state, command)
     changed = _check_layout(state, topic, command.name, swapped, is_renamed=is_renamed)
     records: list[Record] = []
@@ -74,7 +74,7 @@ def _check_name(state: StateTables, command: RestoreTopic) -> Topic | None:
                 ErrorCode.INVALID_TOPIC_EXCEPTION, f"Link {link.name} copies topics named '{name}' from its source."
             )
         return None
-    swapped = state.topics_by_id[state.topic_ids[name]]
+    swapped = state.stored_topics[state.topic_ids[name]]
     if swapped.is_internal or links.unpromoted(state.configs(ResourceType.TOPIC, name)) is not None:
         raise ClientFault(
             ErrorCode.INVALID_TOPIC_EXCEPTION, f"Topic '{name}' is internal or a link's copy, and cannot be swapped."
@@ -104,7 +104,7 @@ def _check_layout(
 
 def _check_may_rename(state: StateTables, command: RestoreTopic, trashed: TrashedTopic) -> None:
     """SAFETY: a renamed topic forgets its producers, so its end offsets must be final and no transaction may be open."""
-    if command.new_topic_id.int == 0 or command.new_topic_id in state.topics_by_id:
+    if command.new_topic_id.int == 0 or command.new_topic_id in state.stored_topics:
         raise ClientFault(ErrorCode.INVALID_REQUEST, f"Topic id {command.new_topic_id} is taken.")
     stream = next(trash.unsettled(state, command.topic_id), None)
     if stream is None:

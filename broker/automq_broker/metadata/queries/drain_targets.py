@@ -22,7 +22,7 @@ def plan_drain(
     broker that `is_stopping` hands over what it can, so it is refused only if no stream has one.
     """
     policy = Policy(state, draining=None if is_stopping else node_id)
-    wanted_by = cache(lambda topic_id: policy.wanted(state.topics_by_id[topic_id].name))
+    wanted_by = cache(lambda topic_id: policy.wanted(state.stored_topics[topic_id].name))
     pools = {wanted: policy.leaders(wanted, without=node_id, or_cordoned=False) for wanted in Durability}
     by_pool: dict[tuple[NodeId, ...], list[StreamId]] = {}
     shares = {wanted: by_pool.setdefault(tuple(pool), []) for wanted, pool in pools.items()}
@@ -46,7 +46,7 @@ def plan_drain(
 def _no_target(state: State, node_id: NodeId, streams: list[StreamId], *, is_regional: bool) -> Refused:
     if not is_regional:
         return Refused(f"broker {node_id} has {len(streams)} partitions and no other broker could serve them")
-    topic = state.topics_by_id[state.streams[streams[0]].topic_id].name
+    topic = state.stored_topics[state.streams[streams[0]].topic_id].name
     return Refused(
         f"broker {node_id} has {len(streams)} partitions of regional topics, such as {topic}, and no other regional "
         "broker could serve them: start one, or make those topics zonal"

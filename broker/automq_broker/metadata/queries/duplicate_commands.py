@@ -22,11 +22,11 @@ def settle_repeat(command: Command[Any], refusal: AutomqError, state: State) -> 
     match command:
         case DeleteTopic() if code == ErrorCode.UNKNOWN_TOPIC_ID:
             return None
-        case PurgeTopic() if code == ErrorCode.UNKNOWN_TOPIC_ID and command.topic_id not in state.topics_by_id:
+        case PurgeTopic() if code == ErrorCode.UNKNOWN_TOPIC_ID and command.topic_id not in state.stored_topics:
             return None
         case RestoreTopic() if code == ErrorCode.UNKNOWN_TOPIC_ID:
             has_old_id = state.topic_ids.get(command.name) == command.topic_id
-            if has_old_id or (command.new_topic_id in state.topics_by_id and command.new_topic_id != command.topic_id):
+            if has_old_id or (command.new_topic_id in state.stored_topics and command.new_topic_id != command.topic_id):
                 return None
         case CreatePartitions() if code == ErrorCode.INVALID_PARTITIONS:
             topic = state.topic_by_id(command.topic_id)

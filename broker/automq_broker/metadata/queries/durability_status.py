@@ -28,7 +28,7 @@ def of_topic(state: StateTables, name: str, policy: Policy | None = None) -> Ste
     topic_id = state.topic_ids.get(name)
     is_exposed, pending = False, 0
     if topic_id is not None and (wanted is Durability.REGIONAL or policy.is_mixed):
-        for count, stream_id in enumerate(state.topics_by_id[topic_id].streams[:], 1):
+        for count, stream_id in enumerate(state.stored_topics[topic_id].streams[:], 1):
             if (stream := state.streams.get(stream_id)) is not None:
                 node_id = stream.owner if stream.is_open else stream.assigned
                 is_misplaced = policy.durability_of(node_id) is not wanted

@@ -33,9 +33,9 @@ def plan_moves(state: StateTables) -> Steps[list[PoolMove]]:
     pools = {wanted: [each for each in policy.leaders(wanted) if has[each] is wanted] for wanted in Durability}
     moves: list[PoolMove] = []
     added: Counter[int] = Counter()
-    for topic_id in list(state.topics_by_id):
+    for topic_id in list(state.stored_topics):
         yield _TOPIC_COST
-        if (topic := state.topics_by_id.get(topic_id)) is None:
+        if (topic := state.stored_topics.get(topic_id)) is None:
             continue
         wanted = policy.wanted(topic.name)
         streams = (state.streams[stream_id] for stream_id in topic.streams)

@@ -121,7 +121,7 @@ def _sections(state: State) -> Iterator[tuple[int, bytes]]:
     yield 2, _encode_nodes(state.nodes.values())
     for trashed in _chunks(state.trash.items(), _ROWS_PER_FRAME):  # ORDER: before the topics, whose names it hides
         yield 11, _encode_trash(trashed)
-    for topics in _chunks(state.topics_by_id.values(), _ROWS_PER_FRAME):
+    for topics in _chunks(state.stored_topics.values(), _ROWS_PER_FRAME):
         yield 3, _encode_topics(topics)
     for configs in _chunks(state.config_rows.items(), _ROWS_PER_FRAME) if state.config_rows else [[]]:
         yield 4, _encode_configs(configs)
@@ -226,7 +226,7 @@ def _restore_topics(state: State, reader: Reader) -> Iterator[None]:
         created_ms, is_internal = reader.unpack(_TOPIC)
         name = reader.text()
         streams = reader.numbers()
-        state.topics_by_id[topic_id] = Topic(
+        state.stored_topics[topic_id] = Topic(
             topic_id, name, is_internal=is_internal, created_ms=created_ms, streams=streams
         )
         if topic_id not in state.trash:

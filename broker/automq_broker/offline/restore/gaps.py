@@ -137,7 +137,7 @@ async def _gap(
     filler = StreamSlice(
         stream_id=stream_id,
         topic_id=stream.topic_id,
-        topic=point.topics_by_id[stream.topic_id].name,
+        topic=point.stored_topics[stream.topic_id].name,
         partition=stream.partition,
         stream_epoch=epoch,
         batches=batches,

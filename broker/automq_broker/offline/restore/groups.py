@@ -51,5 +51,5 @@ def _end_offset(point: State, record: OffsetRecord) -> int | None:
     topic_id = trash.current_id(point, record.value.topic_id)
     if topic_id is None and not isinstance(record, SavedOffsetRecord):
         topic_id = point.topic_ids.get(record.topic)
-    streams = () if topic_id is None else point.topics_by_id[topic_id].streams
+    streams = () if topic_id is None else point.stored_topics[topic_id].streams
     return point.streams[streams[record.partition]].committed_end if 0 <= record.partition < len(streams) else None

@@ -330,7 +330,7 @@ def _result(state: State, origin: RestoreOrigin, *, is_repeat: bool) -> RestoreR
     policy = Policy(state)
     return RestoreResult(
         origin=origin,
-        topics=sum(not state.topics_by_id[each].is_internal for each in state.topic_ids.values()),
+        topics=sum(not state.stored_topics[each].is_internal for each in state.topic_ids.values()),
         regional_topics=sum(policy.wanted(name) is Durability.REGIONAL for name in state.topic_ids),
         objects=len(state.objects),
         size_bytes=sum(row.size for row in state.objects.values()),

@@ -20,7 +20,7 @@ def selected_topics(point: State, names: Collection[str]) -> list[TopicRow]:
     """
     wanted = {
         topic.topic_id
-        for topic in point.topics_by_id.values()
+        for topic in point.stored_topics.values()
         if topic.is_internal or schemas_topic.is_owned(point, topic.name) or not names
     }
     for name in names:
@@ -28,7 +28,7 @@ def selected_topics(point: State, names: Collection[str]) -> list[TopicRow]:
         if not found:
             raise Refused(f"the restore point has no topic {name!r}")
         wanted.update(found)
-    return [point.topic_row(topic) for topic in point.topics_by_id.values() if topic.topic_id in wanted]
+    return [point.topic_row(topic) for topic in point.stored_topics.values() if topic.topic_id in wanted]
 
 
 def objects_of(point: State, topics: Iterable[TopicRow]) -> list[ObjectRow]:

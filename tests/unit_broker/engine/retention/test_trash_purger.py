@@ -52,7 +52,7 @@ def test_each_topic_is_purged_at_its_own_deadline_also_after_a_restart() -> None
             await asyncio.sleep(150)
             assert in_trash(life) == {"late"}
             await asyncio.sleep(40)
-            assert list(life.control.state.topics_by_id) == [restored]
+            assert list(life.control.state.stored_topics) == [restored]
             assert life.running.engine.trash_purger.purged_early_total == 0
 
     run_virtual(scenario())

@@ -4,7 +4,7 @@ import asyncio
 from uuid import uuid4
 
 import pytest
-from automq_broker.admin import restore_holds
+from automq_broker.cluster_jobs import restore_holds
 from automq_broker.contract.admin.restore import ReleaseClusterHoldsRequest
 from automq_broker.controller.log.deletions import PURGES_WAIT_S
 from automq_broker.metadata import keyspaces, restored
@@ -59,7 +59,7 @@ async def delete_topic(life):
 async def purge_topic(life):
     await delete_topic(life)
     await life.control.submit(PurgeTopic(topic_id=next(iter(life.control.state.trash)), now_ms=LoopClock().now_ms()))
-    return lambda state: not state.topics_by_id
+    return lambda state: not state.stored_topics
 
 
 async def delete_user(life):

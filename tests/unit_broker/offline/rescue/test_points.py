@@ -8,7 +8,7 @@ from automq_broker.metadata import features, points
 from automq_broker.objects.keys import HEAD_KEY, POINTS_PREFIX
 from fakes.engine.engine_world import ENGINE_CONFIG, World
 from fakes.virtual_time import LoopClock, run_virtual
-from unit_broker.admin.test_point_taker import ANY_NUMBER, assert_complete, take, trim, verified, write
+from unit_broker.cluster_jobs.test_point_taker import ANY_NUMBER, assert_complete, take, trim, verified, write
 from unit_broker.engine.cleaner.cleaner_support import opened, read
 from unit_broker.offline.rescue.holes_support import rescued
 

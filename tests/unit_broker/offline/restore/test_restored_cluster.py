@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import replace
 
 import pytest
-from automq_broker.admin import restore_holds
+from automq_broker.cluster_jobs import restore_holds
 from automq_broker.contract import durability, tables
 from automq_broker.contract.admin import links as api
 from automq_broker.contract.admin.restore import ReleaseClusterHoldsRequest
@@ -84,7 +84,7 @@ def test_transactions_that_no_coordinator_knows_are_aborted_also_in_the_trash(to
     async def scenario(cluster):
         node, topic_id = await started(cluster), uuid.UUID(int=5)
         await cluster.control.submit(RestoreTopic(topic_id=topic_id, name="trashed", new_topic_id=topic_id, now_ms=1))
-        await node.serves(list(cluster.control.state.topics_by_id[topic_id].streams))
+        await node.serves(list(cluster.control.state.stored_topics[topic_id].streams))
         engine = node.running.engine
         for name in ("orders", "trashed"):
             partition = engine.partition(name, 0)

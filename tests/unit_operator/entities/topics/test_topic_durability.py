@@ -17,7 +17,7 @@ def test_a_regional_topic_is_ready_once_no_partition_is_open_on_a_disk():
     topics.apply("payments", partitions=2)
     topics.reconcile()
     assert durability(topics) == {"wanted": "zonal", "effective": "zonal", "partitionsPending": 0}
-    streams = topics.meta.state.topics_by_id[topics.meta.state.topic_ids["payments"]].streams
+    streams = topics.meta.state.stored_topics[topics.meta.state.topic_ids["payments"]].streams
     for stream_id in streams:
         topics.meta.open(stream_id)
 

@@ -5,7 +5,7 @@ import random
 import uuid
 
 import pytest
-from automq_broker.admin.point_taker import PointTaker
+from automq_broker.cluster_jobs.point_taker import PointTaker
 from automq_broker.engine.partition import Partition
 from automq_broker.metadata import points
 from automq_broker.metadata.commands import DeleteTopic
@@ -15,7 +15,7 @@ from fakes.coordinators.group_broker import story
 from fakes.engine.engine_world import Life, World
 from fakes.metadata.meta_world import TRASH_OFF
 from fakes.virtual_time import LoopClock, run_virtual
-from unit_broker.admin.erasure_support import erase, keys_with, with_deleted_record
+from unit_broker.cluster_jobs.erasure_support import erase, keys_with, with_deleted_record
 from unit_broker.engine.cleaner.cleaner_support import opened, upload
 
 

@@ -4,7 +4,7 @@ import asyncio
 import random
 import uuid
 
-from automq_broker.admin.erasure import ClusterErasure
+from automq_broker.cluster_jobs.erasure import ClusterErasure
 from automq_broker.contract.admin.erasure import EraseRequest, Erasure
 from automq_broker.engine.erasure import Step
 from automq_broker.kernel.ids import NodeId

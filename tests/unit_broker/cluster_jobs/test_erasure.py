@@ -17,7 +17,7 @@ from fakes.coordinators.group_broker import story
 from fakes.engine.engine_world import Life, World
 from fakes.engine.moves_world import one_batch
 from fakes.virtual_time import run_virtual
-from unit_broker.admin.erasure_support import erase, keys_with, with_deleted_record
+from unit_broker.cluster_jobs.erasure_support import erase, keys_with, with_deleted_record
 from unit_broker.engine.cleaner.cleaner_support import opened, read, upload
 
 RELAYED = "relay/3/0123456789abcdef-7"

@@ -1,4 +1,4 @@
-"""Serves POST /v1/erase on the controller: erases deleted records on all brokers now, and checks the result.
+"""Runs on the controller for POST /v1/erase: erases deleted records on all brokers now, and checks the result.
 
 Each step covers what was deleted before it began, so an erasure ends although producers and retention continue. Its state
 is only in memory. Every step can be repeated, so a new controller starts the erasure again.

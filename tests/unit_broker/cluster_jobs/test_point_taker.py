@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 from automq_broker.admin.point_calls import PointCalls
-from automq_broker.admin.point_cut import CutFailed
-from automq_broker.admin.point_taker import PointTaker
+from automq_broker.cluster_jobs.point_cut import CutFailed
+from automq_broker.cluster_jobs.point_taker import PointTaker
 from automq_broker.contract.admin.points import TakePointRequest
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata import points
@@ -25,7 +25,7 @@ from fakes.engine.engine_world import ENGINE_CONFIG, Fate, World
 from fakes.engine.moves_world import one_batch
 from fakes.storage.memory_bucket import Faults, MemoryBucket
 from fakes.virtual_time import LoopClock, run_virtual
-from unit_broker.admin.erasure_support import erase, keys_with, with_deleted_record
+from unit_broker.cluster_jobs.erasure_support import erase, keys_with, with_deleted_record
 from unit_broker.engine.cleaner.cleaner_support import opened, upload
 
 HOUR_MS = 3_600_000

@@ -5,8 +5,8 @@ from dataclasses import replace
 from uuid import uuid4
 
 import pytest
-from automq_broker.admin import restore_holds
 from automq_broker.admin.broker_samples import hold_samples
+from automq_broker.cluster_jobs import restore_holds
 from automq_broker.contract.admin.restore import ReleaseClusterHoldsRequest, ReleaseEffects
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.kernel.steps import finish

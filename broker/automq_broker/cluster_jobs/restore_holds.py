@@ -1,4 +1,4 @@
-"""The admin API's view of a restored or rescued cluster, and the release of its holds."""
+"""Describes a restored or rescued cluster, and releases its holds."""
 
 import logging
 from dataclasses import replace

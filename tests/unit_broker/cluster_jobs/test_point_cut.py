@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
-from automq_broker.admin.point_cut import CutFailed
 from automq_broker.assembly.point_cut import CutService
 from automq_broker.assembly.transactions import Transactions
+from automq_broker.cluster_jobs.point_cut import CutFailed
 from automq_broker.coordinators.transactions import TransactionCoordinatorConfig
 from automq_broker.engine.point_hold import HOLD_S, HOLD_S_MAX, Step
 from automq_broker.kernel.errors import Retry

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Final
 from uuid import UUID
 
-from automq_broker.admin.point_cut import ClusterCut
 from automq_broker.bucket_client.client import METADATA, ObjectStore
+from automq_broker.cluster_jobs.point_cut import ClusterCut
 from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.controller.node import MetadataNode
 from automq_broker.kernel.errors import AutomqError, NotMine, Refused
