@@ -29,7 +29,9 @@ _PIP_ENTRY = re.compile(r"^pip==(?:.*\\\n)*.*\n", re.MULTILINE)
 def requirements(extras: Sequence[str]) -> list[str]:
     """Return the project's direct dependencies with these extras."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    return [*project["dependencies"], *(each for extra in extras for each in project["optional-dependencies"][extra])]
+    # `make lock` installs its tool before requirements.txt has a dependency that was just added.
+    own = [] if list(extras) == ["lock"] else project["dependencies"]
+    return [*own, *(each for extra in extras for each in project["optional-dependencies"][extra])]
 
 
 def prepare(environment: Path) -> None:
