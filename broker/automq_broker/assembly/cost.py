@@ -7,14 +7,12 @@ from automq_broker.adapters.prices_file import read_prices
 from automq_broker.admin.cost import ClusterCost
 from automq_broker.admin.usage import Requests, UsageMeter
 from automq_broker.assembly.inter_broker import InterBroker
+from automq_broker.cluster_jobs.broadcast import to_any_broker
 from automq_broker.contract.metrics import BILLED_AS_GET, BILLED_AS_PUT
 from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.handlers.context import Services
 from automq_broker.handlers.controller_rpc import DESCRIBE_USAGE
-from automq_broker.kernel.ids import NodeId
-from automq_broker.ports import PeerUnavailable
 from automq_broker.settings import Settings
-from automq_broker.wire.apis.k20010_describe_usage import DescribeUsageRequest, DescribeUsageResponse
 
 
 def build_cost(
@@ -40,13 +38,5 @@ def build_cost(
     supervisor.start("usage meter", meter.run())
     if others is not None:
         others.register_handler(meter.describe, DESCRIBE_USAGE)
-
-    async def send_request(node_id: NodeId, request: DescribeUsageRequest) -> DescribeUsageResponse:
-        if node_id == engine.node_id:
-            return await meter.describe(request)
-        if others is None:
-            raise PeerUnavailable(f"a lone broker cannot ask broker {node_id}")
-        answer: DescribeUsageResponse = await others.request(node_id, request)
-        return answer
-
+    send_request = to_any_broker(engine.node_id, meter.describe, None if others is None else others.request)
     return ClusterCost(engine.metadata, send_request, lambda: read_prices(settings.node.cost_prices_file))

@@ -1,12 +1,12 @@
 """Sets up `automq cluster erase`: serves its steps on this broker, and drives them when this broker is the controller."""
 
 from automq_broker.assembly.inter_broker import InterBroker
+from automq_broker.cluster_jobs.broadcast import to_any_broker
 from automq_broker.cluster_jobs.erasure import ClusterErasure
 from automq_broker.engine.erasure import Step
 from automq_broker.engine.lifecycle.startup import RunningEngine
 from automq_broker.handlers.controller_rpc import ERASE_STEP
-from automq_broker.kernel.ids import NodeId
-from automq_broker.ports import Bucket, PeerUnavailable
+from automq_broker.ports import Bucket
 from automq_broker.wire.apis.k20013_erase_step import EraseStepRequest, EraseStepResponse
 
 
@@ -20,14 +20,6 @@ def build_erasure(running: RunningEngine, others: InterBroker | None, wal_bucket
         problems = await engine.eraser.poll(request.job_id, Step(request.step), request.excluded_topics)
         return EraseStepResponse(is_finished=problems is not None, problems=problems or [])
 
-    async def send(node_id: NodeId, request: EraseStepRequest) -> EraseStepResponse:
-        if node_id == engine.node_id:
-            return await answer(request)
-        if others is None:
-            raise PeerUnavailable("this broker has no inter-broker listener")
-        response: EraseStepResponse = await others.request(node_id, request)
-        return response
-
     if others is not None:
         others.register_handler(answer, ERASE_STEP)
     erasure = ClusterErasure(
@@ -37,7 +29,7 @@ def build_erasure(running: RunningEngine, others: InterBroker | None, wal_bucket
         point_collector=engine.point_collector,
         deleted_in=engine.point_contents.deleted_records,
         buckets=[each for each in (wal_bucket, engine.outside.bucket) if each is not None],
-        send=send,
+        send=to_any_broker(engine.node_id, answer, None if others is None else others.request),
         rng=engine.outside.rng,
     )
     running.chores.append(engine.supervisor.start("erasure of the cluster", erasure.run()))

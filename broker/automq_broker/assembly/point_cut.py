@@ -1,17 +1,15 @@
 """Sets up the cut of restore points: serves its steps on this broker, and creates the object that drives them."""
 
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 from automq_broker.assembly.inter_broker import InterBroker
+from automq_broker.cluster_jobs.broadcast import Send, to_any_broker
 from automq_broker.cluster_jobs.point_cut import ClusterCut
 from automq_broker.coordinators.transactions import TransactionCoordinators
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.point_hold import PointHold, Step
 from automq_broker.handlers.controller_rpc import CUT_STEP
 from automq_broker.kernel.errors import Refused
-from automq_broker.kernel.ids import NodeId
-from automq_broker.ports import PeerUnavailable
 from automq_broker.wire.apis.k20014_cut_step import CutStepRequest, CutStepResponse, HeldStream
 
 
@@ -19,14 +17,10 @@ class CutService:
     """A broker's side of the cut. `answer` serves other brokers, and `cut` takes a cut across all brokers."""
 
     def __init__(
-        self,
-        engine: Engine,
-        coordinators: TransactionCoordinators,
-        send_to_peer: Callable[[NodeId, CutStepRequest], Awaitable[Any]] | None,
+        self, engine: Engine, coordinators: TransactionCoordinators, send_to_peer: Send[Any, Any] | None
     ) -> None:
         """`send_to_peer` is None for a single broker."""
         self._engine = engine
-        self._send_to_peer = send_to_peer
         self._hold = PointHold(
             metadata=engine.metadata,
             open_partitions=engine.open_partitions,
@@ -34,8 +28,8 @@ class CutService:
             deleter=engine.trimmer,
             commits=coordinators,
         )
-        outside = engine.outside
-        self.cut = ClusterCut(metadata=engine.metadata, send=self._send, clock=outside.clock, rng=outside.rng)
+        outside, send = engine.outside, to_any_broker(engine.node_id, self.answer, send_to_peer)
+        self.cut = ClusterCut(metadata=engine.metadata, send=send, clock=outside.clock, rng=outside.rng)
 
     async def answer(self, request: CutStepRequest) -> CutStepResponse:
         """Run a step of a cut on this broker."""
@@ -50,14 +44,6 @@ class CutService:
         return CutStepResponse(
             streams=[HeldStream(stream_id=each.stream_id, stream_epoch=each.stream_epoch) for each in held]
         )
-
-    async def _send(self, node_id: NodeId, request: CutStepRequest) -> CutStepResponse:
-        if node_id == self._engine.node_id:
-            return await self.answer(request)
-        if self._send_to_peer is None:
-            raise PeerUnavailable("this broker has no inter-broker listener")
-        response: CutStepResponse = await self._send_to_peer(node_id, request)
-        return response
 
 
 def build_cut(engine: Engine, coordinators: TransactionCoordinators, others: InterBroker | None) -> ClusterCut:

@@ -1,8 +1,8 @@
 """Sets up Kafka transactions on a broker, so that its coordinators can commit and abort them on any partition."""
 
-from collections.abc import Awaitable, Callable
 from typing import Any
 
+from automq_broker.cluster_jobs.broadcast import to_any_broker
 from automq_broker.coordinators.markers import MarkerSender, SendRequest
 from automq_broker.coordinators.transactions import TransactionCoordinatorConfig, TransactionCoordinators
 from automq_broker.coordinators.txn_verification_client import TxnVerificationClient
@@ -24,7 +24,7 @@ from automq_broker.metadata import features
 from automq_broker.metadata.control import producer_id_floors
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.rows import NO_NODE
-from automq_broker.ports import Clock, PeerUnavailable
+from automq_broker.ports import Clock
 from automq_broker.wire.apis.k20007_join_transactions import Join, JoinTransactionsRequest
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.schema import Message
@@ -49,7 +49,7 @@ class Transactions:
         engine = running.engine
         metadata = engine.metadata
         self._engine = engine
-        self._send_to_peer = send_to_peer
+        self.send_request: SendRequest = to_any_broker(engine.node_id, self.answer, send_to_peer)
         self._joins = TxnVerificationClient(self.send_request, supervisor.start)
 
         def partition_count(name: str) -> int | None:
@@ -69,9 +69,7 @@ class Transactions:
             partition_count=partition_count,
             has_topic=lambda topic_id: metadata.state.topic_by_id(topic_id) is not None,
         )
-        self.answer: Callable[[Any], Awaitable[Message]] = TransactionCalls(
-            engine.marker_writer, self.coordinators
-        ).answer
+        self._calls = TransactionCalls(engine.marker_writer, self.coordinators)
         self.appends = TransactionalAppends(engine, clock, self.join, supervisor.start)
         self.services = TransactionServices(
             coordinators=self.coordinators,
@@ -81,6 +79,10 @@ class Transactions:
         metadata.subscribe(lambda _: self.coordinators.level_changed(), lambda _: self.coordinators.level_changed())
         engine.open_partitions.on_opened(self.coordinators.opened)
         engine.open_partitions.on_closed(self.coordinators.closed)
+
+    async def answer(self, request: Any) -> Message:
+        """Write markers, or verify partitions, for any broker."""
+        return await self._calls.answer(request)
 
     async def join(
         self, who: TransactionalProducer, entrant: TransactionStart, partition: Partition
@@ -120,11 +122,3 @@ class Transactions:
         if topic is None:
             return NO_NODE
         return self._engine.leadership(topic.partitions[self.coordinators.partition_of(transactional_id)]).node_id
-
-    async def send_request(self, node_id: NodeId, request: Message) -> Any:
-        """See `coordinators.markers.Ask`."""
-        if node_id == self._engine.node_id:
-            return await self.answer(request)
-        if self._send_to_peer is None:
-            raise PeerUnavailable(f"a single broker cannot send a request to broker {node_id}")
-        return await self._send_to_peer(node_id, request)

@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 from itertools import islice
 from uuid import UUID
 
+from automq_broker.cluster_jobs.broadcast import Send
 from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.contract import admin
 from automq_broker.contract.admin.erasure import EraseRequest, Erasure
@@ -37,8 +38,6 @@ from automq_broker.wal import segments
 from automq_broker.wire.apis.k20013_erase_step import EraseStepRequest, EraseStepResponse
 
 audit = logging.getLogger("automq.audit")
-
-SendStep = Callable[[NodeId, EraseStepRequest], Awaitable[EraseStepResponse]]
 
 _KEYS_MAX = 100
 _TOPICS_NAMED = 5
@@ -75,7 +74,7 @@ class ClusterErasure:
         point_collector: PointCollector,
         deleted_in: Callable[[Point], Awaitable[DeletedRecords]],
         buckets: Sequence[Bucket],
-        send: SendStep,
+        send: Send[EraseStepRequest, EraseStepResponse],
         rng: random.Random,
     ) -> None:
         self._node_id = node_id

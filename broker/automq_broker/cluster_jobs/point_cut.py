@@ -22,6 +22,7 @@ import random
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Final, TypeVar
 
+from automq_broker.cluster_jobs.broadcast import Send
 from automq_broker.concurrency.gather import gather_or_cancel
 from automq_broker.engine.point_hold import FLUSH_S, HOLD_S_MAX, Step
 from automq_broker.kernel.errors import Refused
@@ -34,8 +35,6 @@ from automq_broker.ports import Clock, Metadata, PeerDenied, PeerUnavailable
 from automq_broker.wire.apis.k20014_cut_step import CutStepRequest, CutStepResponse
 
 T = TypeVar("T")
-
-SendStep = Callable[[NodeId, CutStepRequest], Awaitable[CutStepResponse]]
 
 _FLUSHES_MAX: Final = 3
 _QUICK_FLUSH_S: Final = 1.0
@@ -51,7 +50,9 @@ class CutFailed(Refused):
 class ClusterCut:
     """Takes consistent cuts across all brokers, one at a time. `send` can reach any broker, including this one."""
 
-    def __init__(self, *, metadata: Metadata, send: SendStep, clock: Clock, rng: random.Random) -> None:
+    def __init__(
+        self, *, metadata: Metadata, send: Send[CutStepRequest, CutStepResponse], clock: Clock, rng: random.Random
+    ) -> None:
         self._metadata = metadata
         self._send = send
         self._clock = clock
