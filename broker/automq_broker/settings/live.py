@@ -14,6 +14,9 @@ from automq_broker.settings.model import Settings
 
 log = logging.getLogger("automq.broker")
 
+_ALL_BROKERS = ""
+"""The resource name of the cluster-wide configs. That of a broker's own configs is its id."""
+
 _LEVELS = frozenset(f"compression.{codec}.level" for codec in ("gzip", "lz4", "zstd"))
 
 
@@ -29,7 +32,7 @@ class LiveConfigs:
         self._node = str(settings.node.node_id)
         self._seen: tuple[Mapping[str, str], Mapping[str, str]] | None = None
         self._settings = settings
-        self._common = settings
+        self._cluster_wide = settings
         """The settings of a broker that has no per-broker dynamic configs."""
         self._rows: dict[str, ConfigRow] = {}
         self._defaults: list[ConfigRow] = []
@@ -60,14 +63,15 @@ class LiveConfigs:
 
         Values that are already set are not validated again.
         """
-        after = self._common_and_own(self._judged(cluster, ""), self._judged(broker, self._node))
-        for changed in (self._changed(cluster, ""), self._changed(broker, self._node)):
+        proposed = self._build_settings(self._to_validate(cluster, _ALL_BROKERS), self._to_validate(broker, self._node))
+        for changed in (self._changed(cluster, _ALL_BROKERS), self._changed(broker, self._node)):
             _check_retention(changed)
             _check_levels(changed)
         self._refresh()
-        if self._settings.network.max_connections and not all(each.network.max_connections for each in after):
+        current = self._cluster_wide, self._settings
+        if self._settings.network.max_connections and not all(each.network.max_connections for each in proposed):
             raise Refused("max.connections cannot be set to zero at run time, because no client could undo that.")
-        if any(map(_rejects_all_clients, after)) and not any(map(_rejects_all_clients, (self._common, self._settings))):
+        if any(map(_rejects_all_clients, proposed)) and not any(map(_rejects_all_clients, current)):
             raise Refused(
                 "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set."
             )
@@ -83,20 +87,20 @@ class LiveConfigs:
         take(self.settings)
 
     def _refresh(self) -> None:
-        cluster, broker = self._stored(""), self._stored(self._node)
+        cluster, broker = self._stored(_ALL_BROKERS), self._stored(self._node)
         if self._seen == (cluster, broker) and self._rows:
             return
         self._seen = (cluster, broker)
         try:
-            self._common, self._settings = self._common_and_own(cluster, broker)
+            self._cluster_wide, self._settings = self._build_settings(cluster, broker)
         except Refused:
-            cluster, broker = self._taken(cluster, ""), self._taken(broker, self._node)
-            self._common, self._settings = self._common_and_own(cluster, broker)
+            cluster, broker = self._accepted(cluster, _ALL_BROKERS), self._accepted(broker, self._node)
+            self._cluster_wide, self._settings = self._build_settings(cluster, broker)
         self._rows = {row.name: row for row in self._settings.describe(with_foreign=True)}
-        common = self._common.describe(with_foreign=True) if broker else self._rows.values()
+        common = self._cluster_wide.describe(with_foreign=True) if broker else self._rows.values()
         self._defaults = [_without_static(row) for row in common if row.source is ConfigSource.DYNAMIC_DEFAULT_BROKER]
 
-    def _common_and_own(self, cluster: Mapping[str, str], broker: Mapping[str, str]) -> tuple[Settings, Settings]:
+    def _build_settings(self, cluster: Mapping[str, str], broker: Mapping[str, str]) -> tuple[Settings, Settings]:
         """Return the cluster-wide and this broker's settings, or raise Refused.
 
         Both are built, because only the winning value is validated, and a per-broker value would hide an invalid
@@ -112,12 +116,13 @@ class LiveConfigs:
         stored = self._stored(name)
         return {key: value for key, value in configs.items() if stored.get(key) != value}
 
-    def _judged(self, configs: Mapping[str, str], name: str) -> dict[str, str]:
-        stored = self._stored(name)
-        known = self._taken({key: value for key, value in configs.items() if stored.get(key) == value}, name)
-        return {key: value for key, value in configs.items() if key in known or stored.get(key) != value}
+    def _to_validate(self, configs: Mapping[str, str], name: str) -> dict[str, str]:
+        """Leave out the stored values that this broker ignores, so that they do not block a change of other keys."""
+        changed = self._changed(configs, name)
+        unchanged = self._accepted({key: value for key, value in configs.items() if key not in changed}, name)
+        return {key: value for key, value in configs.items() if key in changed or key in unchanged}
 
-    def _taken(self, configs: Mapping[str, str], name: str) -> dict[str, str]:
+    def _accepted(self, configs: Mapping[str, str], name: str) -> dict[str, str]:
         """Return the configs that this broker accepts.
 
         Another version may have accepted the rest, and that must not stop this broker.

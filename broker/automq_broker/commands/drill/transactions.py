@@ -78,10 +78,12 @@ class TransactionalLoad(Load):
         return self._state is _State.OPEN and super().is_settled()
 
     def _prepare(self, now: float) -> bool:
-        if self._state is not _State.OPEN or self._is_broken:
-            self._wait.begin(now)
+        """Advance the transaction, and return whether records may be sent, which needs an open one."""
         if self._is_broken:
+            self._wait.begin(now)
             return False
+        if self._state is not _State.OPEN:
+            self._wait.begin(now)
         match self._state:
             case _State.NEW:
                 self._start(_State.INITIALIZING)
@@ -93,7 +95,7 @@ class TransactionalLoad(Load):
                 # The commit is requested even after a failed write, because only its error names the cause.
                 if not any(each.in_flight for each in self._partitions):
                     self._start(_State.COMMITTING if self._spans else _State.ABORTING)
-            case _:
+            case _State.INITIALIZING | _State.COMMITTING | _State.ABORTING:
                 if self._call.done():
                     self._finish(self._call.result(), now)
         return self._state is _State.OPEN

@@ -50,17 +50,10 @@ class Ids:
 
     async def account_for_losses(self) -> None:
         """Skip ahead if records may have been lost. Call it before every other write."""
-        log, state = self._log, self._log.state
-        floor, now = state.floor, self._floor(state.highest_id)
-        if floor is not None and floor.history == now.history:
-            if floor.wal_losses == now.wal_losses:
-                return
-            margin = WAL_MARGIN
-        elif floor is None and self._is_new():
-            margin = WAL_MARGIN if now.wal_losses else 0
-        else:
-            margin = HISTORY_MARGIN + self._spread(now)
-        await log.write([self.floor_row(state.highest_id + margin), *state.missing_tombstones()])
+        state = self._log.state
+        if (margin := self._margin(state.floor, self._floor(state.highest_id))) is None:
+            return
+        await self._log.write([self.floor_row(state.highest_id + margin), *state.missing_tombstones()])
         if margin:
             logger.warning("schema ids skip ahead, because some may be lost", extra={"next_id": state.highest_id + 1})
 
@@ -71,8 +64,11 @@ class Ids:
         if schema_id > NUMBER_MAX:
             raise RegistryError(Code.OPERATION_NOT_PERMITTED, f"A schema id cannot be higher than {NUMBER_MAX}.")
         self._note_uploads()
+        # SAFETY: after a WAL loss, ids continue `WAL_MARGIN` above the highest one in the bucket. An id beyond that could
+        # be issued twice, so the bucket must catch up first.
         if schema_id > self._uploaded_id + WAL_MARGIN:
-            if schema_id > state.highest_id + 1:
+            leaves_gap = schema_id > state.highest_id + 1
+            if leaves_gap:  # the records so far may end too far below an imported id, so a floor is uploaded with them
                 await self._log.write([self.floor_row(schema_id)])
             await self._upload()
         return schema_id
@@ -87,6 +83,14 @@ class Ids:
         parts = self._log.partition.topic_id, origin and origin.restored_ms, SCHEMA_LOSSES.get(state, DATA_LOST_MS)
         history = "/".join(str(each or 0) for each in parts)
         return Floor(highest_id, history, SCHEMA_LOSSES.get(state, WAL_LOSSES) or 0)
+
+    def _margin(self, stored: Floor | None, now: Floor) -> int | None:
+        """Return how many ids to skip, or None if the stored floor accounts for all losses."""
+        if stored is not None and stored.history == now.history:
+            return None if stored.wal_losses == now.wal_losses else WAL_MARGIN
+        if stored is None and self._is_new():  # it may be empty only because its first records were in a lost WAL
+            return WAL_MARGIN if now.wal_losses else 0
+        return HISTORY_MARGIN + self._spread(now)
 
     def _spread(self, now: Floor) -> int:
         digest = hashlib.sha256(f"{self._engine.metadata.state.cluster_id}/{now.history}".encode()).digest()

@@ -40,6 +40,14 @@ class _Field(NamedTuple):
 _Fields = dict[int, _Field]
 
 
+def _nested(scope: str, messages: Any) -> Iterator[tuple[str, Any]]:
+    """Yield these messages and all that are declared inside them, with their full names."""
+    for message in messages:
+        name = f"{scope}.{message.name}"
+        yield name, message
+        yield from _nested(name, message.nested_type)
+
+
 class _Types:
     """The messages of a schema and of its imports, by their full names with a leading dot."""
 
@@ -48,27 +56,20 @@ class _Types:
         self.map_entries: set[str] = set()
         self.own: list[str] = []
         """The messages that a record can select: the file's own, or else those of the files that it exports."""
-        self._extensions: list[tuple[Any, Any]] = []
         main = compiled.file
         exported = () if main.message_type else {main.dependency[index] for index in main.public_dependency}
+        extensions: list[tuple[Any, Any]] = []
         for file in (*compiled.imports, main):
-            self._extensions += [(file, each) for each in file.extension]
-            names = list(self._add(file, f".{file.package}" if file.package else "", file.message_type))
+            declared = dict(_nested(f".{file.package}" if file.package else "", file.message_type))
+            # ORDER: `_field` looks up the map entries, and an extension needs the message that it extends.
+            self.map_entries.update(name for name, message in declared.items() if message.options.map_entry)
+            for name, message in declared.items():
+                self.messages[name] = {each.number: self._field(file, message, each) for each in message.field}
             if file is main or file.name in exported:
-                self.own += names
-        for file, each in self._extensions:
+                self.own += [name for name in declared if name not in self.map_entries]
+            extensions += [(file, each) for scope in (file, *declared.values()) for each in scope.extension]
+        for file, each in extensions:
             self.messages[each.extendee][each.number] = self._field(file, None, each)
-
-    def _add(self, file: Any, scope: str, messages: Any) -> Iterator[str]:
-        for message in messages:
-            name = f"{scope}.{message.name}"
-            if message.options.map_entry:
-                self.map_entries.add(name)
-            else:
-                yield name
-            yield from self._add(file, name, message.nested_type)
-            self.messages[name] = {each.number: self._field(file, message, each) for each in message.field}
-            self._extensions += [(file, each) for each in message.extension]
 
     def _field(self, file: Any, message: Any, field: Any) -> _Field:
         features, oneof = field.options.features, oneof_of(field)
