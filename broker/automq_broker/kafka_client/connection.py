@@ -11,12 +11,12 @@ from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire import codes
 from automq_broker.wire.apis.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from automq_broker.wire.frames import WireError, decode_response, encode_request, encode_request_in_steps
-from automq_broker.wire.index import APIS
+from automq_broker.wire.index import ALL_APIS
 from automq_broker.wire.schema import Message
 
 Address = tuple[str, int]
 
-_KEYS: Final = {api.name: key for key, api in APIS.items()}
+_KEYS: Final = {api.name: key for key, api in ALL_APIS.items()}
 _SMALL_BYTES: Final = 16 << 10
 """The size of the receive buffer. A larger response is read straight into memory of its own."""
 _TLS_ALERT: Final = 0x15
@@ -69,7 +69,8 @@ class Connection(asyncio.BufferedProtocol):
     @property
     def is_open(self) -> bool:
         """Whether neither side has closed the connection."""
-        return self._failure is None
+        # A transport is closed some time before it reports that, and uvloop raises RuntimeError for a write to it.
+        return self._failure is None and not self._transport.is_closing()
 
     async def negotiate(self, software: str, software_version: str) -> ApiVersionsResponse:
         """Choose the highest common version of each API, and return the broker's ApiVersions response."""
@@ -120,6 +121,10 @@ class Connection(asyncio.BufferedProtocol):
         frame = await self._write(correlation_id, await run_sliced(encoding, priority))
         return await response_in_slices(request, version, frame, priority)
 
+    def is_waiting_for(self, response: asyncio.Future[memoryview]) -> bool:
+        """Whether the response to a `send` has not arrived yet, even if its future is cancelled."""
+        return any(waiter is response for _, waiter in self._waiting)
+
     def close(self) -> None:
         """Close the connection immediately. Unanswered requests raise EOFError."""
         self._fail(EOFError("the connection was closed"))
@@ -149,7 +154,7 @@ class Connection(asyncio.BufferedProtocol):
         return self._correlation_id
 
     def _write(self, correlation_id: int, request: bytes) -> asyncio.Future[memoryview]:
-        if self._failure is not None:
+        if not self.is_open:
             raise EOFError("the connection is closed")
         self._transport.write(request)
         frame = asyncio.get_running_loop().create_future()

@@ -255,6 +255,39 @@ def test_timed_out_call_has_an_unknown_outcome_and_the_next_call_works():
     asyncio.run(scenario())
 
 
+def test_cancelled_call_closes_its_connection_so_that_no_call_waits_behind_it():
+    async def scenario():
+        async with listening() as (endpoint, peers, service, server):
+            service.gate.set()
+            await peers.call(endpoint, TailMetadataRequest(), 5)
+            service.gate.clear()
+            held = asyncio.create_task(peers.call(endpoint, TailMetadataRequest(), 30))
+            await asyncio.sleep(0)
+            held.cancel()
+            async with asyncio.timeout(5):
+                while server.connection_count:
+                    await asyncio.sleep(0.01)
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("sent", [b"HTTP/1.1 400 Bad Request", bytes(4), b"\0\0\0\4\0\0\0\7", b"\0\0\0\4\0\0\0\1"])
+def test_invalid_response_makes_the_peer_unavailable(sent):
+    async def other_service(reader, writer):
+        await read_frame(reader)
+        writer.write(sent)
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError):
+            await reader.read()
+
+    async def scenario():
+        async with await asyncio.start_server(other_service, "127.0.0.1", 0) as server:
+            peers = WirePeers(node_id=1, cluster_id=lambda: "cluster", shared_secrets=lambda: [SECRET], rng=Random(1))
+            with pytest.raises(PeerUnavailable, match="failed"):
+                await peers.call(f"127.0.0.1:{server.sockets[0].getsockname()[1]}", commands(1), 5)
+
+    asyncio.run(scenario())
+
+
 def test_calls_fail_immediately_when_the_called_broker_dies():
     async def scenario():
         async with listening() as (endpoint, peers, _, server):

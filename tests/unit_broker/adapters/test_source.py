@@ -141,7 +141,7 @@ def test_a_broken_connection_fails_all_unanswered_batches_and_none_is_sent_again
 def test_responses_are_reassembled_however_the_bytes_arrive_and_one_over_the_limit_is_refused(seed):
     async def work():
         rng, connection = Random(seed), Connection(ClientProfile("test", {}, 40_000))
-        connection.connection_made(SimpleNamespace(write=len, abort=lambda: None))
+        connection.connection_made(SimpleNamespace(write=len, abort=lambda: None, is_closing=lambda: False))
         sizes = rng.sample([0, 1, 50, 9_000, 16_375, 16_376, 16_377, 39_996] * 2, 16)
         sent = [number.to_bytes(4) + rng.randbytes(size) for number, size in enumerate(sizes, 1)]
         futures = [connection.send(k18.ApiVersionsRequest(), 0) for _ in range(len(sent) + 1)]
