@@ -45,7 +45,8 @@ class WirePeers:
 
     It implements `ports.Peers`.
 
-    `cluster_id` is called for each new connection. `tls` returns the TLS context if the listener uses TLS.
+    `cluster_id` is called for each new connection. `tls` returns the TLS context if the listener uses TLS. With
+    `allows_plaintext`, a peer that closes the connection during the TLS handshake is called in plaintext.
     """
 
     def __init__(
@@ -56,12 +57,14 @@ class WirePeers:
         shared_secrets: Callable[[], Sequence[Secret]],
         rng: Random,
         tls: Callable[[], ssl.SSLContext] | None = None,
+        allows_plaintext: bool = False,
     ) -> None:
         self._node_id = node_id
         self._cluster_id = cluster_id
         self._secrets = shared_secrets
         self._rng = rng
         self._tls = tls
+        self._allows_plaintext = allows_plaintext
         self._lanes: dict[tuple[str, type[Message]], _Lane] = {}
         self._is_closed = False
 
@@ -124,7 +127,12 @@ class WirePeers:
     async def _open_with(self, endpoint: str, secret: Secret) -> _Peer:
         try:
             async with asyncio.timeout(_CONNECT_TIMEOUT_S):
-                connection = await _connect(endpoint, self._tls() if self._tls else None)
+                try:
+                    connection = await _connect(endpoint, self._tls() if self._tls else None)
+                except ConnectionResetError:
+                    if self._tls is None or not self._allows_plaintext:
+                        raise
+                    connection = await _connect(endpoint, None)
                 try:
                     return _Peer(connection, await self._prove(endpoint, connection, secret))
                 except BaseException:

@@ -91,6 +91,7 @@ def cluster(state: State, answered_by: int, controller: admin.Controller) -> adm
             admin.POLICIES,
             admin.TOPIC_TRASH,
             admin.SCHEMA_REGISTRY,
+            admin.OPTIONAL_TLS,
         ),
         durability=durability_status.of_cluster(state),
         restored_from=restored_from(state),

@@ -10,7 +10,6 @@ import json
 import logging
 import re
 import socket
-import ssl
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
@@ -20,6 +19,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from pydantic import ValidationError
 
+from automq_broker.admin.tls_acceptor import AdminTls, TlsAcceptor, is_plaintext_on_loopback
 from automq_broker.contract import admin
 from automq_broker.contract.http_hosts import FOREIGN_HOST, is_foreign_host, is_loopback
 from automq_broker.kernel.errors import AutomqError, Refused
@@ -144,7 +144,7 @@ class AdminServer:
         *,
         host: str,
         port: int,
-        tls: ssl.SSLContext | None = None,
+        tls: AdminTls | None = None,
         console: Handler | None = None,
         admits: Callable[[str], bool] | None = None,
         mapped_names: Collection[str] = (),
@@ -158,6 +158,7 @@ class AdminServer:
         self._host = host
         self._port = port
         self._server: asyncio.Server | None = None
+        self._acceptor: TlsAcceptor | None = None
         self._open: set[asyncio.Task[None]] = set()
         self._waiting: dict[asyncio.Task[None], None] = {}
         """Open connections that wait for the peer to send a request or read a response, the longest waiting first."""
@@ -166,14 +167,10 @@ class AdminServer:
     async def start(self) -> int:
         """Start listening and return the port. Raises Refused if the port is in use."""
         try:
-            self._server = await asyncio.start_server(
-                self._connected,
-                self._host or None,
-                self._port,
-                limit=_HEAD_BYTES_MAX,
-                family=socket.AF_UNSPEC,
-                ssl=self._tls,
+            self._server = await asyncio.get_running_loop().create_server(
+                self._protocol, self._host or None, self._port, family=socket.AF_UNSPEC, start_serving=self._tls is None
             )
+            self._acceptor = TlsAcceptor(self._server, self._protocol, self._tls) if self._tls else None
         except OSError as error:
             is_taken = error.errno == errno.EADDRINUSE
             reason = (
@@ -189,6 +186,8 @@ class AdminServer:
 
     async def stop(self) -> None:
         """Close all connections at once, cutting off responses in progress."""
+        if self._acceptor is not None:
+            await self._acceptor.stop()
         if self._server is not None:
             self._server.close()
         tasks = self._open | self._closing
@@ -197,6 +196,9 @@ class AdminServer:
         await asyncio.gather(*tasks, return_exceptions=True)
         if self._server is not None:
             await self._server.wait_closed()
+
+    def _protocol(self) -> asyncio.Protocol:
+        return asyncio.StreamReaderProtocol(asyncio.StreamReader(_HEAD_BYTES_MAX), self._connected)
 
     async def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
@@ -251,6 +253,7 @@ class AdminServer:
         is_kept = True
         self._waiting[task] = None
         peer = (writer.get_extra_info("peername") or ("",))[0]
+        checks_host = self._checks_host or (self._tls is not None and is_plaintext_on_loopback(writer.transport))
         while is_kept:
             async with asyncio.timeout(_IDLE_S):
                 start = await reader.read(1)
@@ -263,7 +266,9 @@ class AdminServer:
                 for_browser = self._console_handler(request)
                 # A browser keeps six connections open, so a few browsers would leave none for probes.
                 is_kept = is_kept and for_browser is None
-                response = await _answer(for_browser or self._handler(request), replace(request, peer=peer))
+                response = await _answer(
+                    for_browser or self._handler(request, checks_host), replace(request, peer=peer)
+                )
             except _Fault as fault:
                 response, is_kept = fault.response, False
             self._waiting[task] = None
@@ -280,8 +285,8 @@ class AdminServer:
             return lambda _: Response(status=HTTPStatus.FOUND, headers={"Location": f".{CONSOLE_PATH}"})
         return None
 
-    def _handler(self, request: Request) -> Handler:
-        if self._is_from_foreign_site(request):
+    def _handler(self, request: Request, checks_host: bool) -> Handler:
+        if checks_host and self._is_from_foreign_site(request):
             raise _Fault(_refusal(request.path, HTTPStatus.FORBIDDEN, FOREIGN_HOST))
         handler = self._routes.get((request.method, request.path))
         if handler is None:
@@ -293,7 +298,7 @@ class AdminServer:
 
     def _is_from_foreign_site(self, request: Request) -> bool:
         own_names = (self._host, *self._mapped_names)
-        if not self._checks_host or not is_foreign_host(request.headers.get("host", ""), own_names):
+        if not is_foreign_host(request.headers.get("host", ""), own_names):
             return False
         return self._admits is None or not self._admits(request.headers.get("authorization", ""))
 

@@ -211,6 +211,7 @@ async def _following(
         shared_secrets=secrets,
         rng=rng,
         tls=caller_tls(settings) if settings.inter_broker_listener else None,
+        allows_plaintext=settings.cluster.allows_plaintext,
     )
     identity = Identity(
         node_id=NodeId(settings.node.node_id),

@@ -105,6 +105,7 @@ class InterBroker:
             shared_secrets=self.secrets,
             rng=self._rng,
             tls=caller_tls(self._settings),
+            allows_plaintext=self._settings.cluster.allows_plaintext,
         )
         self._metadata = MetadataNode(
             bucket,

@@ -3,6 +3,7 @@
 import ssl
 
 from automq_broker.adapters.process.event_loop import connections_possible
+from automq_broker.admin.tls_acceptor import AdminTls, Plaintext
 from automq_broker.metadata.rows import Endpoint
 from automq_broker.network.config import BoundListener, Limits, Listener
 from automq_broker.network.tls.context import ReloadingContext, TlsFiles
@@ -65,6 +66,7 @@ def _listeners(settings: Settings, *, are_for_brokers: bool) -> list[Listener]:
             host=listener.host,
             port=listener.port,
             tls=_tls(settings, listener.name) if listener.is_tls else None,
+            allows_plaintext=are_for_brokers and settings.cluster.allows_plaintext,
             must_log_in=listener.is_sasl,
             principal_of=principal_mapping(
                 settings.tls_of(listener.name).principal_mapping_rules, is_strict=_is_guarded(settings, listener.name)
@@ -75,8 +77,8 @@ def _listeners(settings: Settings, *, are_for_brokers: bool) -> list[Listener]:
     ]
 
 
-def admin_tls(settings: Settings) -> ssl.SSLContext | None:
-    """Return the admin server's TLS context, or None without TLS. Each handshake uses the newest certificate files."""
+def admin_tls(settings: Settings) -> AdminTls | None:
+    """Return the admin server's TLS settings, or None without TLS. Each handshake uses the newest certificate files."""
     if settings.node.admin_security_protocol != "SSL":
         return None
     newest = _tls(settings, "ADMIN")
@@ -87,7 +89,19 @@ def admin_tls(settings: Settings) -> ssl.SSLContext | None:
         connection.context = newest()
 
     context.sni_callback = take_newest
-    return context
+    return AdminTls(context, _admin_plaintext(settings))
+
+
+def _admin_plaintext(settings: Settings) -> Plaintext:
+    """Return where the admin listener accepts plaintext beside TLS.
+
+    A listener on all interfaces has TLS for the network. Commands on the broker's machine, and a browser behind a
+    port-forward, have neither the CA nor a name of the certificate.
+    """
+    if settings.cluster.allows_plaintext:
+        return Plaintext.ALL
+    is_everywhere = settings.admin_address is not None and settings.admin_address[0] in ("", "0.0.0.0", "::")
+    return Plaintext.LOOPBACK if is_everywhere and settings.tls_of("ADMIN").client_auth == "none" else Plaintext.NONE
 
 
 def _tls(settings: Settings, name: str) -> ReloadingContext:

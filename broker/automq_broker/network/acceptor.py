@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
+from automq_broker.concurrency.first_byte import starts_with_tls
 from automq_broker.kernel.rate_limited_log import RateLimitedLog
 from automq_broker.network.config import Listener
 from automq_broker.network.connection.connection import Connection, Registry
@@ -197,7 +198,10 @@ class Acceptor:
             await login_scheduler.wait()
         set_options(peer, limits)
         loop, connection = asyncio.get_running_loop(), partial(Connection, self._shared, view, self._registry)
-        if listener.tls is None:
+        if view.is_tls and listener.allows_plaintext:
+            async with asyncio.timeout(limits.handshake_s):
+                view.is_tls = await starts_with_tls(peer)
+        if listener.tls is None or not view.is_tls:
             await loop.connect_accepted_socket(connection, peer)
             return
         listener.tls.reload_if_changed()

@@ -42,6 +42,9 @@ class Listener:
     host: str
     port: int
     tls: TlsContext | None = None
+    allows_plaintext: bool = False
+    """Whether a listener with `tls` also accepts connections without it."""
+
     must_log_in: bool = False
     """Whether clients must authenticate with a request, even if they present a certificate."""
 

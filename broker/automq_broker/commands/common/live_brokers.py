@@ -34,6 +34,7 @@ async def refuse_live_brokers(settings: Settings, cluster_id: str, nodes: Iterab
             shared_secrets=SecretFiles(settings.cluster.inter_broker_secret_file or ""),
             rng=Random(),
             tls=caller_tls(settings),
+            allows_plaintext=settings.cluster.allows_plaintext,
         )
     except Refused as refused:
         raise ProbeUnavailable(str(refused)) from refused

@@ -140,6 +140,7 @@ from automq_broker.contract.admin.values import (
 from automq_broker.contract.admin.views import (
     DURABILITY,
     FAILOVER_REPORTS,
+    OPTIONAL_TLS,
     POLICIES,
     RELAY,
     SCHEMA_REGISTRY,
@@ -202,6 +203,7 @@ __all__ = [
     "MOVES",
     "NODE_ID_MAX",
     "OPENAPI_PATH",
+    "OPTIONAL_TLS",
     "PAGE_ROWS_MAX",
     "PARTITIONS",
     "POINTS",

@@ -24,6 +24,8 @@ TOPIC_TRASH: Final = "trash"
 """In `Cluster.capabilities`: the release has the feature topic.version, and serves GET /v1/trash."""
 SCHEMA_REGISTRY: Final = "schema-registry"
 """In `Cluster.capabilities`: the release has the built-in schema registry and accepts its settings."""
+OPTIONAL_TLS: Final = "optional-tls"
+"""In `Cluster.capabilities`: the release accepts automq.tls.allow.plaintext."""
 
 
 class BrokerStatus(StrEnum):
@@ -294,6 +296,7 @@ class Decisions(Answer):
 __all__ = [
     "DURABILITY",
     "FAILOVER_REPORTS",
+    "OPTIONAL_TLS",
     "POLICIES",
     "RELAY",
     "SCHEMA_REGISTRY",

@@ -30,6 +30,16 @@ class ClusterSettings(Group):
         ),
         why="If unset, the broker runs standalone. A file keeps the secret out of the process's environment.",
     )
+    allows_plaintext: bool = boolean(
+        "automq.tls.allow.plaintext",
+        False,
+        meaning=(
+            "Whether the inter-broker and admin listeners also accept plaintext although they use SSL, and the broker "
+            "connects in plaintext to brokers that have no TLS. Set it only while a running cluster changes to or "
+            "from TLS."
+        ),
+        why="While it is true, anyone on the network can make brokers fall back to plaintext.",
+    )
     heartbeat_interval_ms: int = integer(
         "broker.heartbeat.interval.ms",
         2000,

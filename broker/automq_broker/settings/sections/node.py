@@ -56,7 +56,8 @@ class NodeSettings(Group):
         "PLAINTEXT",
         choices=("PLAINTEXT", "SSL"),
         meaning=(
-            "Security protocol of the admin listener. SSL uses the files in `listener.name.admin.ssl.*` or `ssl.*`."
+            "Security protocol of the admin listener. SSL uses the files in `listener.name.admin.ssl.*` or `ssl.*`. "
+            "A listener on all interfaces still accepts plaintext on loopback, unless it asks for client certificates."
         ),
         why="PLAINTEXT suits loopback. Use SSL if the admin token crosses a network.",
     )
