@@ -26,11 +26,13 @@ TESTS = (
     "tests/unit_broker/admin/test_metrics.py",
     "tests/unit_broker/admin/test_api.py",
     "tests/unit_broker/console/test_decoder.py",
+    "tests/unit_broker/kernel/test_lru.py",
     "tests/unit_broker/network/test_key_stores.py",
     "tests/unit_broker/network/test_tls_transport.py",
     "tests/unit_broker/schema_registry/formats/test_protobuf_forms.py",
     "tests/unit_broker/security/test_oauth.py",
     "tests/unit_broker/settings/test_load.py",
+    "tests/unit_broker/settings/test_properties.py",
     "tests/unit_broker/telemetry/test_telemetry.py",
     "tests/unit_operator/test_ec2.py",
 )

@@ -82,5 +82,5 @@ class ZoneResolver:
         if found is None:
             name = self._map.zone_of(host)
             found = UNKNOWN_ZONE if name is None else ClientZone(name, ZoneSource.ADDRESS)
-            self._by_address.put(host, found)
+            self._by_address[host] = found
         return found

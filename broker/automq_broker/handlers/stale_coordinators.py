@@ -34,8 +34,8 @@ class CoordinatorLookups:
         lookup = connection_id, hash(key), node_id
         first_at = self._first_at.get(lookup)
         if first_at is None or now - first_at > _FORGOTTEN_AFTER_S:
-            self._first_at.put(lookup, now)
+            self._first_at[lookup] = now
         elif now - first_at >= _REPEATED_AFTER_S:
-            self._first_at.pop(lookup)
+            self._first_at.pop(lookup, None)
             return True
         return False

@@ -99,7 +99,7 @@ class SubjectIds:
         except TimeoutError:
             return "it did not respond in time"
         ids = frozenset(_encoded(guids))
-        self._cache.put(subject, _Entry(ids, self._clock.monotonic() + REFRESH_S))
+        self._cache[subject] = _Entry(ids, self._clock.monotonic() + REFRESH_S)
         return ids
 
 

@@ -83,7 +83,7 @@ class Rewinds:
         if not history or any(epoch == opened for opened, _ in history):
             return None
         self._let_groups_rejoin(partition)
-        self._starts.put((partition.stream_id, hash(consumer)), start)
+        self._starts[partition.stream_id, hash(consumer)] = start
         return EpochEnd(effective_history(history, start)[0][0], start)
 
     def is_rewound(self, partition: Partition, consumer: Hashable) -> bool:
@@ -100,7 +100,7 @@ class Rewinds:
     def check_position(self, partition: Partition, offset: int, connection_id: int) -> None:
         """Note a fetch offset, or raise ClientFault if it continues the connection's position in another topic."""
         if (noted := self._positions.get(connection_id)) is None:
-            self._positions.put(connection_id, noted := {})
+            noted = self._positions[connection_id] = {}
         of_topic = noted.setdefault(partition.topic, {})
         last = of_topic.get(partition.index)
         if last is not None and self._continues(last, partition, offset):
@@ -142,6 +142,6 @@ class Rewinds:
             return
         key, now = (partition.stream_id, partition.stream_epoch), self._clock.monotonic()
         if (first := self._first_asked_s.get(key)) is None:
-            self._first_asked_s.put(key, first := now)
+            first = self._first_asked_s[key] = now
         if now - first < REJOIN_S:
             raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)

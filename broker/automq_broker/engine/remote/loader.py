@@ -100,7 +100,7 @@ class BlockLoader:
     async def _load_index(self, row: ObjectRow) -> BlockTable:
         get = partial(self._store.get_once, keys.data_key(row.object_id), row.index_position, row.size)
         index = await self._limiter.run(row.object_id, lambda: read_intact(get, BlockTable))
-        self.indexes.put(row.object_id, index)
+        self.indexes[row.object_id] = index
         return index
 
     def is_loading(self, block: Block) -> bool:

@@ -180,7 +180,7 @@ class ColdReader:
 
     def forget(self, object_id: ObjectId) -> None:
         """Drop the index of a replaced or expired object. Its cached blocks are evicted like any that nobody reads."""
-        self._loader.indexes.pop(object_id)
+        self._loader.indexes.pop(object_id, None)
 
 
 def without_partial_block(blocks: list[Block], max_bytes: int) -> list[Block]:

@@ -51,10 +51,10 @@ class AbortFreeRanges:
 
     def add(self, stream_id: StreamId, stretch: AbortFreeRange) -> None:
         """Add a range, and merge it with those that it touches."""
-        known = self._by_stream.pop(stream_id) or []
+        known = self._by_stream.pop(stream_id, None) or []
         first, end = bisect_left(known, stretch.start, key=_END), bisect_right(known, stretch.end, key=_START)
         touching = [stretch, *known[first:end]]
         known[first:end] = [max(touching, key=_END)._replace(start=min(map(_START, touching)))]
         if len(known) > _OF_STREAM_MAX:
             del known[0 if first else -1]
-        self._by_stream.put(stream_id, known)
+        self._by_stream[stream_id] = known

@@ -44,12 +44,12 @@ class CheckpointPages:
             return await get(start, end)
         key = (span.object_id, page_start)
         if key not in self._first_read:
-            self._first_read.put(key, start)
+            self._first_read[key] = start
         page = self._pages.get(key)
         if page is None and self._first_read.get(key) == start:
             return await get(start, end)
         if page is None or (page.done() and (page.cancelled() or page.exception())):
             page = asyncio.create_task(get(page_start, min(page_end, row.index_position)), name=f"checkpoints {key}")
             page.add_done_callback(lambda done: done.cancelled() or done.exception())  # its readers may have left
-            self._pages.put(key, page)
+            self._pages[key] = page
         return memoryview(await asyncio.shield(page))[start - page_start : end - page_start]

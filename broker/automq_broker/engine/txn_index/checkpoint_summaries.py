@@ -36,12 +36,12 @@ class CheckpointSummaries:
 
     def add(self, key: CheckpointKey, stable_end: Offset, aborted_from: int) -> None:
         """Add a checkpoint's summary. `aborted_from` is the lowest first offset of its aborted transactions."""
-        self._kept.put(key, _Summary(stable_end, aborted_from))
+        self._kept[key] = _Summary(stable_end, aborted_from)
 
     def stable_end(self, key: CheckpointKey, end: Offset) -> Offset | None:
         """Return the checkpoint's last stable offset if it is known to have no aborted record below `end`, else None."""
         outline = self._kept.peek(key)
         if outline is None or outline.aborted_from < end:
             return None
-        self._kept.put(key, outline)
+        self._kept[key] = outline
         return outline.stable_end

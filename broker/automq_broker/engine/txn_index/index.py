@@ -240,7 +240,7 @@ class AbortedTransactions:
     def _keep(self, key: CheckpointKey, summary: CheckpointTransactions) -> None:
         if summary.aborted:
             self._summaries.add(key, summary.stable_end, min(each.first_offset for each in summary.aborted))
-        self._known.put(key, summary)
+        self._known[key] = summary
 
 
 def _key(span: RangeView) -> CheckpointKey:

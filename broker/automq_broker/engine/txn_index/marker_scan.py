@@ -140,7 +140,7 @@ class MarkerScanner:
 
     def _remember(self, stream_id: StreamId, first_offset: int, place: Offset) -> None:
         """Save a scan position, so that a scan makes progress even if it takes longer than a fetch waits."""
-        self._searched_to.put((stream_id, first_offset), place)
+        self._searched_to[stream_id, first_offset] = place
 
 
 def _ends(pieces: Sequence[ColdBlock], start: Offset, producers: Sequence[int]) -> dict[int, Offset]:

@@ -166,7 +166,7 @@ class ReadReplicaFetch:
         if context.api_version >= _IDS_SINCE:
             return False
         times = (self._redirect_counts.peek(context.connection_id) or 0) + 1
-        self._redirect_counts.put(context.connection_id, times)
+        self._redirect_counts[context.connection_id] = times
         return times % _ERROR_EVERY == 0
 
     def _redirect(

@@ -101,7 +101,7 @@ class HttpLogins:
         async with self._checking:
             # The instances of an application start together, with one password.
             if login := self._cached(key) or await check():
-                self._cache.put(key, login)
+                self._cache[key] = login
             return login
 
     async def _check_password(self, encoded: str) -> _Login | None:

@@ -114,9 +114,9 @@ class RegistryService:
             return cached.response
         if response.subjects:
             size = _ENTRY_BYTES + len(request.target) + len(response.body) + sum(map(len, response.subjects))
-            self._cache.put(request.target, _Cached(response, now + _CACHE_S, size))
+            self._cache[request.target] = _Cached(response, now + _CACHE_S, size)
         elif response.status == HTTPStatus.NOT_FOUND:
-            self._cache.pop(request.target)
+            self._cache.pop(request.target, None)
         return response
 
     async def _delete(self, request: Request, hold_s: float) -> Response:

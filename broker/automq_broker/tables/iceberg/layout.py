@@ -84,7 +84,7 @@ class PendingLayout:
             fields = resolve(self._terms, schema)
             self._layout = FileLayout(schema, self._spec(schema, fields), self._spec(schema, []))
             self.schema = schema
-        self._fitting.put(fingerprint, matched)
+        self._fitting[fingerprint] = matched
         return renamed(rows, matched), self._layout
 
     def changes(self) -> tuple[list[update.TableRequirement], list[update.TableUpdate]]:

@@ -106,7 +106,7 @@ class SnapshotBuilder:
         with write_manifest_list(2, output, self._id, parent_id, self._sequence_number, "deflate") as writer:
             if manifests:  # some readers reject an empty Avro block
                 writer.add_manifests(manifests)
-        table.manifest_lists.put(location, manifests)
+        table.manifest_lists[location] = manifests
         stored = {POSITION_KEY: position.encode(self._sequence_number, table.version)}
         # pyiceberg computes the totals only for some operations, though they are the same for all.
         totals = update_snapshot_summaries(

@@ -82,7 +82,7 @@ class OwnedTable:
         manifests = self.manifest_lists.get(snapshot.manifest_list)
         if manifests is None:
             manifests = list(read_manifest_list(self.warehouse.new_input(snapshot.manifest_list)))
-            self.manifest_lists.put(snapshot.manifest_list, manifests)
+            self.manifest_lists[snapshot.manifest_list] = manifests
         return manifests
 
     def live_files(self, manifest: ManifestFile) -> list[str]:
@@ -94,7 +94,7 @@ class OwnedTable:
     def entries(self, manifest: ManifestFile) -> list[ManifestEntry]:
         """Read the entries of the files that a manifest adds or keeps. Raises OSError."""
         entries = manifest.fetch_manifest_entry(self.warehouse)
-        self._live_files.put(manifest.manifest_path, [entry.data_file.file_path for entry in entries])
+        self._live_files[manifest.manifest_path] = [entry.data_file.file_path for entry in entries]
         return entries
 
     def new_location(self, suffix: str) -> str:

@@ -70,7 +70,7 @@ class SegmentReader:
         finally:
             self._gate.leave(segment.length)
             del self._loading[segment]
-        self._cache.put(segment, data)
+        self._cache[segment] = data
         return data
 
 
