@@ -10,7 +10,7 @@ import hmac
 from collections.abc import Iterator
 from pathlib import Path
 
-from automq_broker.contract.text import utf8_of
+from automq_broker.contract.text import read_text
 from automq_broker.kernel.errors import Refused
 
 _LENGTH_MIN = 16
@@ -20,7 +20,7 @@ _BYTES_MAX = 4096
 class Token:
     """Checks the admin API's bearer token. The file is read for each request, so a rotation takes effect at once.
 
-    The constructor raises Refused if the file is missing or too short. If that happens later, all requests are rejected
+    The constructor raises Refused if the file is unreadable or too short. If that happens later, all requests are rejected
     until the file is fixed.
     """
 
@@ -42,8 +42,7 @@ class Token:
 
 def _read(path: Path) -> bytes:
     try:
-        with path.open("rb") as file:
-            token = utf8_of(file.read(_BYTES_MAX)).strip()
+        token = read_text(path, bytes_max=_BYTES_MAX).encode().strip()
     except OSError as error:
         raise Refused(f"automq.admin.token.file: cannot read {path}: {error.strerror}") from error
     if len(token) < _LENGTH_MIN:

@@ -1,25 +1,39 @@
-"""Decoding of text files saved by Windows editors, which add a byte order mark to UTF-8 or write UTF-16."""
+"""Decodes the text files and Secrets that users supply. They are UTF-8, and may start with a byte order mark."""
 
 import codecs
+import errno
+import re
+from pathlib import Path
+
+_NOT_TEXT = re.compile(rb"[\x00-\x08]")
+"""UTF-16 without a byte order mark is often valid UTF-8, but has one of these bytes in each character below U+0900."""
 
 
-def utf8_of(data: bytes) -> bytes:
-    """Convert text to UTF-8 without a byte order mark. Data that is neither UTF-8 nor UTF-16 is returned unchanged."""
-    encoding = _utf16_of(data)
-    if encoding is None:
-        return data.removeprefix(codecs.BOM_UTF8)
-    return data.decode(encoding, "replace").removeprefix("\ufeff").encode()
+class NotUtf8Error(OSError):
+    """Raised for data in another encoding. Callers report it like any other file that cannot be read."""
+
+
+def read_text(path: Path, *, bytes_max: int = -1, or_latin1: bool = False) -> str:
+    """Read a file and decode it as `decode_text` does. Raises OSError."""
+    with path.open("rb") as file:
+        return decode_text(file.read(bytes_max), str(path), or_latin1=or_latin1)
+
+
+def decode_text(data: bytes, name: str, *, or_latin1: bool = False) -> str:
+    """Decode UTF-8. Raises NotUtf8Error with `name` as its file name, and with no part of the data.
+
+    `or_latin1` is for Java's properties files, which Java reads as Latin-1, and for the comments in PEM files.
+    """
+    if is_utf16(data) or _NOT_TEXT.search(data):
+        raise NotUtf8Error(errno.EILSEQ, "it is UTF-16 or binary data; save it as UTF-8", name)
+    try:
+        return data.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        if or_latin1:
+            return data.removeprefix(codecs.BOM_UTF8).decode("latin-1")
+        raise NotUtf8Error(errno.EILSEQ, "it is not valid UTF-8; save it as UTF-8", name) from None
 
 
 def is_utf16(data: bytes) -> bool:
     """Whether a text that starts with a byte order mark or an ASCII character is UTF-16."""
-    return _utf16_of(data) is not None
-
-
-def _utf16_of(data: bytes) -> str | None:
-    if data.startswith(codecs.BOM_UTF16_LE) or data[1:2] == b"\0":
-        return "utf-16-le"
-    return "utf-16-be" if data.startswith((codecs.BOM_UTF16_BE, b"\0")) else None
-
-
-__all__ = ["is_utf16", "utf8_of"]
+    return data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or b"\0" in data[:2]

@@ -5,7 +5,7 @@ from dataclasses import dataclass, fields, replace
 from typing import Final
 
 from automq_broker.contract import capacity
-from automq_broker.contract.text import utf8_of
+from automq_broker.contract.text import NotUtf8Error, decode_text
 from automq_broker.cost.terms import Term, given
 from automq_broker.kernel.errors import Refused
 
@@ -70,7 +70,9 @@ def parse_prices(data: bytes, origin: str) -> Prices:
     if len(data) > FILE_BYTES_MAX:
         raise Refused(f"{origin} is larger than {FILE_BYTES_MAX >> 10} KiB: it is no file of prices")
     try:
-        table = tomllib.loads(utf8_of(data).decode(errors="replace"))
+        table = tomllib.loads(decode_text(data, origin))
+    except NotUtf8Error as error:
+        raise Refused(f"cannot read {origin}: {error.strerror}") from None
     except (ValueError, RecursionError) as error:
         raise Refused(f"{origin} is not TOML: {error}; a line is like `disk_price = 0.0952`") from error
     source = ", ".join(str(part) for part in (table.pop("source", origin), table.pop("date", "")) if part)

@@ -17,7 +17,7 @@ from urllib.parse import quote
 from uuid import UUID
 
 from automq_broker.adapters.http_get import http_get
-from automq_broker.contract.text import utf8_of
+from automq_broker.contract.text import read_text
 from automq_broker.kafka_client.tls import tls_context
 from automq_broker.kernel.errors import Retry
 
@@ -61,7 +61,7 @@ class Registry:
     def _headers(self) -> dict[str, str]:
         headers = {"Accept": "application/vnd.schemaregistry.v1+json, application/json"}
         if self.credentials_file:
-            credentials = utf8_of(Path(self.credentials_file).read_bytes()).strip()
+            credentials = read_text(Path(self.credentials_file)).encode().strip()
             token = re.fullmatch(rb"Bearer [\w.~+/=-]+", credentials)
             headers["Authorization"] = token[0].decode() if token else f"Basic {b64encode(credentials).decode()}"
         elif self.user_info:

@@ -11,10 +11,11 @@ from pathlib import Path
 from typing import Final
 
 from automq_broker.contract.environment import variable_name
+from automq_broker.contract.text import read_text
 from automq_broker.kernel.errors import Refused
 from automq_broker.security.jaas import LoginModule, parse_jaas_file
 from automq_broker.settings.names import Names
-from automq_broker.settings.sources import ConfiguredValue, read_text
+from automq_broker.settings.sources import ConfiguredValue
 
 OPTIONS_VARIABLE: Final = "KAFKA_OPTS"
 

@@ -8,8 +8,9 @@ from pathlib import Path
 from automq_broker.contract.config_rows import ConfigSource
 from automq_broker.contract.environment import ENVIRONMENT_PREFIX, variable_name
 from automq_broker.contract.tables import VARIABLE_PREFIX as TABLES_PREFIX
+from automq_broker.contract.text import read_text
 from automq_broker.kernel.errors import Refused
-from automq_broker.kernel.properties import check_pem_is_whole, parse_properties, text_of
+from automq_broker.kernel.properties import check_pem_is_whole, parse_properties
 from automq_broker.settings.names import Names
 
 CONFIG_FILE_VARIABLE = "AUTOMQ_CONFIG"
@@ -28,15 +29,10 @@ class ConfiguredValue:
     source: ConfigSource = ConfigSource.STATIC_BROKER
 
 
-def read_text(path: Path) -> str:
-    """Read a text file in UTF-8, UTF-16 or Latin-1. Raises OSError."""
-    return text_of(path.read_bytes())
-
-
 def from_properties(path: Path) -> list[ConfiguredValue]:
     """Return the values of a properties file in file order. Raises Refused if it cannot be read."""
     try:
-        properties = parse_properties(read_text(path))
+        properties = parse_properties(read_text(path, or_latin1=True))
         for each in properties:
             check_pem_is_whole(each)
     except OSError as error:
@@ -97,6 +93,5 @@ __all__ = [
     "from_dynamic",
     "from_environment",
     "from_properties",
-    "read_text",
     "variable_name",
 ]

@@ -54,6 +54,9 @@ def test_files_from_librdkafka_and_from_windows_work_in_a_directory(own_source, 
     lines = ["security.protocol=sasl_ssl ", "sasl.mechanisms=PLAIN", "sasl.username=bob", f"sasl.password={PASSWORD}"]
     lines += [r"ssl.ca.location=C:\\kafka\\ca.pem", "bootstrap.servers=ignored:1", "acks=all"]
     (tmp_path / "old" / "client.properties").write_bytes("\r\n".join(lines).encode("utf-16"))
+    with pytest.raises(SourceLoginFailed, match=r"client\.properties: it is UTF-16"):
+        log_in(tmp_path, own_source.sasl_port)
+    (tmp_path / "old" / "client.properties").write_bytes("\r\n".join(lines).encode("utf-8-sig"))
     assert log_in(tmp_path, own_source.sasl_port) == "bob"
 
 

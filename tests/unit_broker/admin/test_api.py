@@ -283,7 +283,7 @@ def test_every_request_without_the_token_is_refused(world: MetaWorld, token_file
 
 def test_a_replaced_token_applies_at_once_and_an_empty_file_denies_all(world: MetaWorld, token_file: Path) -> None:
     with serving(world, token_file=token_file) as url:
-        token_file.write_text("another-token-of-some-length\r\n", encoding="utf-16")
+        token_file.write_text("another-token-of-some-length\r\n", encoding="utf-8-sig")
         assert Caller(url, TOKEN).ask("GET", "/v1/cluster")[0] == 401
         assert Caller(url, "another-token-of-some-length").ask("GET", "/v1/cluster")[0] == 200
         token_file.write_text("")

@@ -17,7 +17,7 @@ from automq_broker.settings import from_assignments, load_settings
 @pytest.fixture(autouse=True)
 def quiet(monkeypatch: pytest.MonkeyPatch) -> None:
     """The commands' loop is one of their own; nothing is typed."""
-    monkeypatch.setattr("sys.stdin", io.StringIO("wonderland\n"))
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"wonderland\n")))
 
 
 def listed(data: Path, capsys: pytest.CaptureFixture[str]) -> object:
@@ -68,9 +68,22 @@ def test_a_principal_is_not_taken_for_a_name(tmp_path: Path, capsys: pytest.Capt
 def test_a_byte_order_mark_in_a_pipe_is_no_part_of_the_password(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("sys.stdin", io.StringIO("\ufeff\r\n"))
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO("\ufeff\r\n".encode())))
     assert run(["users", "add", "admin", "--data", str(tmp_path)]) == REFUSED
     assert "the password is empty" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "saved", [*map("sésame\n".encode, ("utf-16", "utf-16-le", "utf-16-be", "latin-1")), "пароль".encode("utf-16-le")]
+)
+def test_a_password_in_another_encoding_is_refused(tmp_path, monkeypatch, capsys, saved):
+    (file := tmp_path / "password").write_bytes(saved)
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(saved)))
+    for options, name in (([], "standard input"), (["--password-file", str(file)], file)):
+        assert run(["users", "add", "admin", "--data", str(tmp_path), *options]) == REFUSED
+        said = capsys.readouterr().err
+        assert f"{name}: it is" in said
+        assert "save it as UTF-8" in said
 
 
 def test_brokers_that_are_between_two_controllers_are_left_alone(

@@ -318,12 +318,18 @@ def test_everything_may_be_free():
     assert {bill.per_month for bill in cost_of(prices=with_values({**free, "utilisation": 1}, "ours")).bills} == {0}
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_a_price_of_a_file_names_its_date_and_source(encoding):
     text = '# für Köln\r\nsource = "contract"\r\ndate = 2026-01-31\r\ndisk_price = 0.0952'
     prices = parse_prices(text.encode(encoding), "p.toml")
     assert (prices.disk_price.value, prices.disk_price.inputs[0].source) == (0.0952, "contract, 2026-01-31")
     assert prices.put_price == Prices().put_price
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "cp1252"])
+def test_a_file_in_another_encoding_is_refused(encoding):
+    with pytest.raises(Refused, match=r"p\.toml: .* save it as UTF-8"):
+        parse_prices("# für Köln".encode(encoding), "p.toml")
 
 
 def test_the_printed_file_gives_the_same_bills():

@@ -149,7 +149,7 @@ def test_a_kafka_variable_with_the_default_value_is_only_a_warning() -> None:
     assert len(load(KAFKA_LOG_RETENTION_HOURS="168").ignored) == 1
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_plain_users_come_from_the_listeners_section_of_a_jaas_file(tmp_path: Path, encoding: str) -> None:
     (file := tmp_path / "jaas.conf").write_text(JAAS, encoding=encoding, newline="\r\n")
     settings = load(*PLAIN, **naming(file))
@@ -157,6 +157,12 @@ def test_plain_users_come_from_the_listeners_section_of_a_jaas_file(tmp_path: Pa
     users = {name: each.plain_users for name, each in settings.with_dynamic(cluster={}).logins.items()}
     assert users == {"SASL_SSL": {"ops": "hunter2", "ann": "a;b}c"}, "OUT": {"guest": "hunter3"}}
     assert (settings.ignored, "hunter" in repr((settings, settings.jaas_file))) == ([], False)
+
+
+def test_a_jaas_file_in_utf16_stops_the_start(tmp_path: Path) -> None:
+    (file := tmp_path / "jaas.conf").write_text(JAAS, encoding="utf-16")
+    with pytest.raises(Refused, match=r"jaas\.conf: it is UTF-16"):
+        load(*PLAIN, **naming(file))
 
 
 def test_a_listeners_own_users_replace_those_of_the_jaas_file(tmp_path: Path) -> None:

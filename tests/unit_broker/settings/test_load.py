@@ -44,7 +44,7 @@ def test_later_sources_override_earlier_ones(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "latin-1"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "latin-1"])
 def test_a_file_is_read_as_editors_save_it(tmp_path: Path, encoding: str, line_end: str) -> None:
     file = tmp_path / "server.properties"
     file.write_bytes(line_end.join(["# Kafka", "broker.rack=Köln", "num.partitions=2", ""]).encode(encoding))
@@ -52,6 +52,14 @@ def test_a_file_is_read_as_editors_save_it(tmp_path: Path, encoding: str, line_e
     assert (settings.node.broker_rack, settings.topics.num_partitions) == ("Köln", 2)
     file.write_bytes("num.partitions=2".encode(encoding))
     assert _load(config_file=file).topics.num_partitions == 2
+
+
+@pytest.mark.parametrize("start", ["", "\ufeff"])
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_a_file_in_utf16_is_refused_and_not_read_as_latin1(tmp_path: Path, encoding: str, start: str) -> None:
+    (file := tmp_path / "server.properties").write_text(f"{start}broker.rack=Köln", encoding)
+    with pytest.raises(Refused, match=r"server\.properties: it is UTF-16 .* save it as UTF-8"):
+        _load(config_file=file)
 
 
 def test_every_value_knows_where_it_came_from(tmp_path: Path) -> None:

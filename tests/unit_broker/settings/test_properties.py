@@ -33,6 +33,9 @@ def _pairs(source: str) -> list[tuple[str, str]]:
         ("a=x\\\n# no comment here", [("a", "x# no comment here")]),
         ("=v", [("", "v")]),
         ("", []),
+        ("# c\\\na=b", [("a", "b")]),
+        ("a=b\\\\\\\r\n  c", [("a", "b\\c")]),
+        ("a=\\ud83d\\ude00", [("a", "😀")]),
     ],
 )
 def test_lines_are_read_as_java_reads_them(source: str, pairs: list[tuple[str, str]]) -> None:
@@ -46,6 +49,11 @@ def test_a_property_knows_the_line_it_starts_on() -> None:
 def test_a_bad_escape_is_refused_with_its_line() -> None:
     with pytest.raises(Refused, match="line 2"):
         parse_properties("a=b\nc=\\u12")
+
+
+@pytest.mark.timeout(10)
+def test_a_value_of_thousands_of_lines_is_read_quickly() -> None:
+    assert _pairs("a=" + ("x" * 64 + "\\\n") * 10_000) == [("a", "x" * 640_000)]
 
 
 def _escaped(text: str) -> str:

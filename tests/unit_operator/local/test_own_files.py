@@ -42,7 +42,7 @@ def guarded(tmp_path):
     "saved",
     [
         b"0123456789abcdef\n",
-        *map("0123456789abcdef\r\n".encode, ("utf-8-sig", "utf-16")),
+        "0123456789abcdef\r\n".encode("utf-8-sig"),
         "ein Paßwort für 20 €".encode(),
         None,
     ],
@@ -68,13 +68,15 @@ def test_brokers_are_still_reached_after_the_token_is_replaced_or_deleted(tmp_pa
     on_a_bench(tmp_path, body)
 
 
-@pytest.mark.parametrize("saved", ["", "short", "0123456789abcdef\nand a second line"])
+@pytest.mark.parametrize(
+    "saved", [b"", b"short", b"0123456789abcdef\nand a second line", "0123456789abcdef".encode("utf-16")]
+)
 def test_a_file_that_holds_no_token_is_named_and_left_alone(tmp_path, saved):
     async def body(bench):
         _, platform = bench.up(BrokerApi({}, ""))
-        bench.layout.token_file.write_text(saved)
+        bench.layout.token_file.write_bytes(saved)
         assert "admin.token to hold one line" in (await platform.observe()).waiting_for
-        assert bench.layout.token_file.read_text() == saved
+        assert bench.layout.token_file.read_bytes() == saved
 
     on_a_bench(tmp_path, body)
 

@@ -18,6 +18,7 @@ from joserfc import errors
 from joserfc.jwk import Key, KeySet, import_key
 
 from automq_broker.adapters.http_get import http_get
+from automq_broker.contract.text import read_text
 
 log = logging.getLogger("automq.front")
 
@@ -72,7 +73,7 @@ class DiscoveredKeys:
 
 def read_token(token_file: str) -> str:
     """Return the token in a file. Raises OSError, and ValueError without the file's content."""
-    token = Path(token_file).read_text(encoding="utf-8-sig").strip()
+    token = read_text(Path(token_file)).strip()
     if not re.fullmatch(r"[!-~]+", token):
         raise ValueError(f"{token_file} holds no token")
     return token

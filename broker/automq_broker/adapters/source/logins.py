@@ -19,11 +19,12 @@ from urllib.parse import unquote, urlsplit
 
 from automq_broker.adapters.source.msk import AWS_MSK_IAM, IamTokens, wants_iam
 from automq_broker.adapters.source.oauth import ClientCredentials, TokenFile
+from automq_broker.contract.text import NotUtf8Error, decode_text
 from automq_broker.kafka_client import java_properties
 from automq_broker.kafka_client.properties import login_of, mechanism_of, protocol_of, tls_of
 from automq_broker.kafka_client.sasl import MECHANISMS, Login
 from automq_broker.kernel.errors import ClientFault, Refused
-from automq_broker.kernel.properties import check_pem_is_whole, parse_properties, text_of
+from automq_broker.kernel.properties import check_pem_is_whole, parse_properties
 from automq_broker.kernel.spelling import nearest
 from automq_broker.link.source import LoginFilesMissing, SourceLoginFailed
 from automq_broker.security.jaas import parse_jaas
@@ -124,6 +125,8 @@ class LoginFiles:
                 self._credentials, self._digests = _credentials(files, self._iam_hosts), files.digests
         except Refused as refused:
             raise SourceLoginFailed(f"the login {self._name} cannot be used: {refused}") from None
+        except NotUtf8Error as error:
+            raise SourceLoginFailed(f"the login {self._name} cannot use {error.filename}: {error.strerror}") from None
         except OSError as error:
             raise SourceLoginFailed(f"the login {self._name} cannot be read: {error.strerror}") from None
 
@@ -170,7 +173,7 @@ class _Files:
 
 
 def _credentials(files: _Files, iam_hosts: Sequence[str]) -> Credentials:
-    properties = parse_properties(text_of(files.read(_MAIN_FILE)))
+    properties = parse_properties(decode_text(files.read(_MAIN_FILE), str(files.path(_MAIN_FILE)), or_latin1=True))
     for each in properties:
         check_pem_is_whole(each)
     given = {each.key: java_properties.trimmed(each.key, each.value) for each in properties}

@@ -13,8 +13,8 @@ from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
 
 from automq_broker.adapters.http_get import http_get
+from automq_broker.contract.text import read_text
 from automq_broker.kafka_client.sasl import Login
-from automq_broker.kernel.properties import text_of
 from automq_broker.link.source import SourceLoginFailed
 from automq_broker.security.oauth import OAUTHBEARER
 from automq_broker.tls_formats import pem
@@ -37,16 +37,12 @@ class TokenFile:
     async def login(self) -> Login:
         """Return a login with the file's token. Raises SourceLoginFailed."""
         try:
-            token = await asyncio.to_thread(self._read)
+            token = (await asyncio.to_thread(read_text, self.path, bytes_max=_BYTES_MAX)).strip()
         except OSError as error:
             raise SourceLoginFailed(f"the token file {self.path} cannot be read: {error.strerror}") from None
         if not _TOKEN.fullmatch(token):
             raise SourceLoginFailed(f"the token file {self.path} must hold one access token and nothing else")
         return Login(OAUTHBEARER, "", token, self.extensions)
-
-    def _read(self) -> str:
-        with self.path.open("rb") as file:
-            return text_of(file.read(_BYTES_MAX)).strip()
 
 
 @dataclass(slots=True, kw_only=True)

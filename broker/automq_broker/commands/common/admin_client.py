@@ -20,7 +20,7 @@ from automq_broker.commands.common.local_cluster import local_cluster
 from automq_broker.commands.common.stall_detection import persistent_problems
 from automq_broker.contract import admin, readiness
 from automq_broker.contract.local import DEFAULT_ADMIN_URL
-from automq_broker.contract.text import utf8_of
+from automq_broker.contract.text import read_text
 from automq_broker.kernel.errors import Refused
 
 A = TypeVar("A", bound=admin.Answer)
@@ -257,6 +257,6 @@ def _read_token(path: Path | None) -> str:
     if path is None:
         return ""
     try:
-        return utf8_of(path.read_bytes()).decode("latin-1").strip()
+        return read_text(path).encode().strip().decode("latin-1")  # HTTP headers are sent as Latin-1
     except OSError as error:
         raise Refused(f"cannot read the token in {path}: {error.strerror}") from error

@@ -17,7 +17,7 @@ from automq_broker.commands.common.wal_location import with_bucket_of_up
 from automq_broker.commands.users import online
 from automq_broker.commands.users.online import brokers_option
 from automq_broker.contract.terminal import shell_command
-from automq_broker.contract.text import utf8_of
+from automq_broker.contract.text import decode_text, read_text
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.security import scram
 from automq_broker.security.credentials import (
@@ -161,17 +161,14 @@ def _check_is_no_principal(name: str) -> None:
 
 def _password(path: Path | None) -> str:
     """Read the password from a file, a prompt or a pipe, without the trailing line break."""
-    if path is not None:
-        try:
-            text = utf8_of(path.read_bytes()).decode()
-        except OSError as error:
-            raise Refused(f"cannot read the password in {path}: {error.strerror}") from error
-        except UnicodeDecodeError:
-            raise Refused(f"the password in {path} is not text in UTF-8") from None
-    elif sys.stdin.isatty():
+    if path is None and sys.stdin.isatty():
         text = str(click.prompt("Password", hide_input=True, confirmation_prompt=True))
     else:
-        text = sys.stdin.readline().removeprefix("\ufeff")
+        name = str(path or "standard input")
+        try:
+            text = read_text(path) if path else decode_text(sys.stdin.buffer.readline(), name)
+        except OSError as error:
+            raise Refused(f"cannot read the password in {name}: {error.strerror}") from error
     password = text.rstrip("\r\n")
     if not password:
         raise Refused("the password is empty")

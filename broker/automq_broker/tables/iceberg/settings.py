@@ -10,8 +10,9 @@ from urllib.parse import unquote, urlsplit
 from automq_broker.adapters.filesystem.files import sync_directory
 from automq_broker.contract.private_files import private_directory_mode
 from automq_broker.contract.tables import ERASURE_DEADLINE_MS_DEFAULT
+from automq_broker.contract.text import read_text
 from automq_broker.kernel.errors import Refused
-from automq_broker.kernel.properties import parse_properties, text_of
+from automq_broker.kernel.properties import parse_properties
 
 BASE_LOCATION = "automq.base-location"
 """The catalog property that places each new table at BASE/NAMESPACE/TABLE."""
@@ -101,7 +102,8 @@ class CatalogSettings:
             try:
                 found |= _read_directory(path) if path.is_dir() else _read_file(path)
             except OSError as error:
-                raise ValueError(f"cannot read the catalog properties in {path}: {error.strerror}") from None
+                file = error.filename or path
+                raise ValueError(f"cannot read the catalog properties in {file}: {error.strerror}") from None
         return found
 
 
@@ -120,7 +122,7 @@ def make_directories(path: Path, *, is_private: bool = False) -> None:
 
 def _read_file(path: Path) -> dict[str, str]:
     try:
-        entries = parse_properties(text_of(path.read_bytes()))
+        entries = parse_properties(read_text(path, or_latin1=True))
     except Refused:
         raise ValueError(f"{path} has an invalid escape: write a backslash as two") from None
     for entry in entries:
@@ -131,7 +133,7 @@ def _read_file(path: Path) -> dict[str, str]:
 
 def _read_directory(path: Path) -> dict[str, str]:
     files = [each for each in path.iterdir() if each.is_file() and not each.name.startswith(".")]
-    return {each.name: text_of(each.read_bytes()).strip() for each in files}
+    return {each.name: read_text(each).strip() for each in files}
 
 
 def _prepare_directory(directory: Path) -> None:

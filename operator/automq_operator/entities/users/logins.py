@@ -19,6 +19,7 @@ from automq_operator.entities.users.secrets import (
     UserSecrets,
     is_renewal_requested,
     is_revocation_requested,
+    supplied_text,
     text_of,
 )
 from automq_operator.kube import ConflictError, ForbiddenError, InvalidError, NotFoundError, Object, UnavailableError
@@ -189,12 +190,12 @@ class Logins:
             password = self._secrets.made(resource, secret)
         else:
             is_fresh = is_revoked or not self._entities.has_current_status(resource)
-            password = await self._secrets.given(resource, given.name, given.key, is_fresh=is_fresh)
-            if not password:
-                why = f"waiting for Secret {given.name} with a password in its key {given.key}"
+            try:
+                password = await self._secrets.given(resource, given.name, given.key, is_fresh=is_fresh)
+            except NotOursError as error:
                 if not kept.current:
-                    raise NotOursError(why)
-                return ReadyCondition(False, "SecretMissing", why), kept
+                    raise
+                return ReadyCondition(False, "SecretMissing", str(error)), kept
         if listener is None:
             return _no_listener(cluster, user.spec), kept if given is None else Passwords(password)
         passwords = passwords_after(secret, password, self._now(), overlap_s)
@@ -309,7 +310,7 @@ class Logins:
 
     async def _authorities_in(self, name: str) -> str | None:
         secret = await self._secrets.read(self._namespace, name)
-        return None if secret is None else text_of(secret, names.CA_KEY)
+        return None if secret is None else supplied_text(secret, names.CA_KEY)
 
 
 def _password_unknown(user: User, cluster_id: str) -> ReadyCondition:

@@ -8,7 +8,7 @@ import base64
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from automq_broker.contract.text import utf8_of
+from automq_broker.contract.text import NotUtf8Error, decode_text
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 
@@ -38,7 +38,7 @@ CERTIFICATE_ERRORS: Final = (
 
 
 class NotOursError(Exception):
-    """Raised when an AutoMQUser's Secret belongs to something else, or a Secret that it requires is missing."""
+    """Raised when an AutoMQUser's Secret belongs to something else, or a Secret that it requires is missing or unusable."""
 
 
 class UserSecrets:
@@ -105,17 +105,19 @@ class UserSecrets:
             )
 
     async def given(self, resource: Object, name: str, key: str, *, is_fresh: bool) -> str:
-        """Return a password that the user supplies in a Secret, or "" while it is missing."""
-        text = text_of(await self.read(_namespace(resource), name, is_fresh=is_fresh), key)
-        if not text:
+        """Return a password that the user supplies in a Secret. Raises NotOursError while it is missing or not UTF-8."""
+        try:
+            if password := supplied_text(await self.read(_namespace(resource), name, is_fresh=is_fresh), key):
+                return password
+            raise NotOursError(f"waiting for Secret {name} with a password in its key {key}")
+        except NotOursError:
             self._seen.pop((_namespace(resource), name), None)
-        return text
+            raise
 
     def made(self, resource: Object, secret: Object | None) -> str:
         """Return the password in the resource's Secret, or a new password if there is none or a rotation was requested."""
-        password = text_of(secret, PASSWORD)
-        if password and not is_renewal_requested(resource, secret):
-            return password
+        if text_of(secret, PASSWORD) and not is_renewal_requested(resource, secret):
+            return supplied_text(secret, PASSWORD)  # users may edit it
         return "".join(_LETTERS[int.from_bytes(self._random(4)) % len(_LETTERS)] for _ in range(_LENGTH))
 
     async def write(
@@ -170,9 +172,22 @@ class UserSecrets:
 
 
 def text_of(secret: Object | None, key: str) -> str:
-    """Return the Secret's value for a key as text, or "" if it is missing."""
-    saved = base64.b64decode(((secret or {}).get("data") or {}).get(key, ""))
-    return utf8_of(saved).decode(errors="replace").strip("\r\n")
+    """Return a value that the operator has written to a Secret, or "" if it is missing."""
+    return _data(secret, key).decode("utf-8-sig", "replace").strip("\r\n")
+
+
+def supplied_text(secret: Object | None, key: str) -> str:
+    """Return a value that a user has written to a Secret, or "" if it is missing. Raises NotOursError unless it is UTF-8."""
+    if secret is None:
+        return ""
+    try:
+        return decode_text(_data(secret, key), secret["metadata"]["name"]).strip("\r\n")
+    except NotUtf8Error as error:
+        raise NotOursError(f"cannot read the key {key} of Secret {error.filename}: {error.strerror}") from None
+
+
+def _data(secret: Object | None, key: str) -> bytes:
+    return base64.b64decode(((secret or {}).get("data") or {}).get(key, ""))
 
 
 def is_renewal_requested(resource: Object, secret: Object | None) -> bool:

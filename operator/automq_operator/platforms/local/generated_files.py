@@ -4,7 +4,7 @@ import re
 from contextlib import suppress
 
 from automq_broker.contract.private_files import make_private_directory
-from automq_broker.contract.text import utf8_of
+from automq_broker.contract.text import read_text
 
 from automq_operator.platforms.local.layout import Layout, write_secret_once, write_whole
 
@@ -30,7 +30,7 @@ class GeneratedFiles:
         with suppress(OSError):
             if not path.exists():  # a shell's `>` may be about to fill an empty file
                 write_secret_once(path)
-            found = utf8_of(path.read_bytes()).strip()
+            found = read_text(path).encode().strip()
             if _TOKEN.fullmatch(found):
                 return found.decode("latin-1")  # the encoding of HTTP headers, so that the bytes arrive unchanged
         return ""

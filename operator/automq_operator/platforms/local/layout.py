@@ -26,7 +26,7 @@ from automq_broker.contract import relay, schema_registry, tables
 from automq_broker.contract.environment import variable_name
 from automq_broker.contract.local import CLUSTER_FILE, TOKEN_FILE, LocalCluster, broker_directory, properties_file
 from automq_broker.contract.private_files import make_private_directory, private_file_mode
-from automq_broker.contract.text import utf8_of
+from automq_broker.contract.text import NotUtf8Error, read_text
 from pydantic import TypeAdapter, ValidationError
 
 from automq_operator import shutdown_timeout
@@ -540,9 +540,11 @@ def write_secret_once(path: Path) -> None:
 
 def _read_ports(path: Path) -> dict[int, Ports]:
     try:
-        return TypeAdapter(dict[int, Ports]).validate_json(utf8_of(path.read_bytes()))
+        return TypeAdapter(dict[int, Ports]).validate_json(read_text(path))
     except FileNotFoundError:
         return {}
+    except NotUtf8Error as error:
+        raise PortsUnknownError(f"cannot read {path}: {error.strerror}") from None
     except ValidationError as error:
         advice = "correct it, or stop all brokers, delete it and give --brokers and --port as before"
         raise PortsUnknownError(f"{path} is damaged ({error.errors()[0]['msg']}): {advice}") from None

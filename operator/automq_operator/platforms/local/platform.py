@@ -158,7 +158,7 @@ class LocalPlatform:
             path = self._layout.memory_file
             return f"{path} to be written ({self._save_error}); until then only this process knows what it did"
         if not self._api.token:
-            return f"{self._layout.token_file} to hold one line of 16 characters or more; delete it for a new token"
+            return f"{self._layout.token_file} to hold one line of 16 characters or more in UTF-8; delete it for a new token"
         if outdated := self._fleet.outdated():
             return (
                 f"a restart of broker {outdated[0]}, which runs with the settings of an earlier automq up: "

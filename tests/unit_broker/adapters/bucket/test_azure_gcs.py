@@ -257,7 +257,7 @@ def test_a_rotated_key_is_used_at_once_and_a_broken_file_is_ignored(gcs, opened,
     [
         f"{ACCOUNT_KEY}\r\n",
         f'"{ACCOUNT_KEY}"\n',
-        ACCOUNT_KEY.encode("utf-16"),
+        ACCOUNT_KEY.encode("utf-8-sig"),
         f"DefaultEndpointsProtocol=https;AccountName={ACCOUNT};AccountKey={ACCOUNT_KEY};EndpointSuffix=test.invalid",
         f"DefaultEndpointsProtocol=https;\r\nAccountName={ACCOUNT};\r\nAccountKey={ACCOUNT_KEY}\r\n",
         "sv=1&sig=a%2Bb\n",
@@ -265,7 +265,7 @@ def test_a_rotated_key_is_used_at_once_and_a_broken_file_is_ignored(gcs, opened,
         "https://test.invalid/orders?sv=1&sig=a%2Bb",
         "BlobEndpoint=https://test.invalid/;SharedAccessSignature=sv=1&sig=a%2Bb",
     ],
-    ids=["key", "quoted", "utf-16", "connection", "lines", "sas", "query", "url", "sas-connection"],
+    ids=["key", "quoted", "bom", "connection", "lines", "sas", "query", "url", "sas-connection"],
 )
 def test_an_azure_secret_is_read_as_people_save_it_and_variables_are_ignored(gcs, tmp_path, opened, monkeypatch, saved):
     monkeypatch.setenv("AZURE_STORAGE_TOKEN", "from-the-environment")
@@ -285,6 +285,8 @@ def test_unusable_credentials_are_refused_before_any_request(gcs, tmp_path, monk
         match=r"secret holds neither an account key, a SAS token nor a connection string with one of them$",
     ):
         open_bucket(as_azure(gcs, tmp_path, "[default]\naws_access_key_id = TOPSECRET"))
+    with pytest.raises(BucketDenied, match=r"secret: it is UTF-16 .* save it as UTF-8$"):
+        open_bucket(as_azure(gcs, tmp_path, ACCOUNT_KEY.encode("utf-16")))
     with pytest.raises(BucketDenied, match=r"workload identity lacks AZURE_CLIENT_ID, .* give the pod the label"):
         open_bucket(f"az://orders?account={ACCOUNT}&endpoint={gcs.endpoint.replace('http', 'https')}")
     gcs.key_file.write_text(json.dumps({**json.loads(service_account_key()), "private_key": "TOPSECRET"}))

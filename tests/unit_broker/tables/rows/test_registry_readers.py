@@ -39,7 +39,7 @@ def test_wrong_settings_make_the_table_wait(topic, tmp_path):
         for changes, words in [
             ({"credentials_file": None}, "401"),
             ({"credentials_file": str(tmp_path / "absent")}, "absent"),
-            ({"credentials_file": str(tmp_path / "binary")}, "."),
+            ({"credentials_file": str(tmp_path / "binary")}, "save it as UTF-8.*binary"),
             ({"ca_file": str(tmp_path / "absent")}, "cannot reach"),
             ({"url": f"http://127.0.0.1:{unused.getsockname()[1]}"}, "cannot reach"),
             ({"url": topic.address.url + "wrong"}, "check the schema registry's URL"),

@@ -117,11 +117,37 @@ def test_a_revocation_ends_a_supplied_password_that_was_replaced(kafka: Users, s
     assert (kafka.logs_in("app", "leaked"), kafka.logs_in("app", "fresh")) == (False, True)
 
 
-def test_a_password_from_a_file_that_powershell_wrote_is_the_one_that_was_typed(kafka: Users) -> None:
-    kafka.put("mine", "utf-16", password="open sesame\r\n")
-    kafka.apply("app", authentication={"passwordSecret": {"name": "mine"}})
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "latin-1"])
+def test_a_supplied_password_in_another_encoding_is_refused_and_the_login_stays(kafka: Users, encoding: str) -> None:
+    supplied = {"passwordSecret": {"name": "mine"}}
+    kafka.put("mine", password="sésame")
+    kafka.apply("app", authentication=supplied)
     kafka.reconcile()
-    assert kafka.logs_in("app", "open sesame")
+    kafka.put("mine", encoding, password="sésame\r\n")
+    kafka.apply("app", authentication=supplied, allow=READS)
+    kafka.apply("new", authentication=supplied)
+    kafka.world.api.now += 7200
+    kafka.reconcile()
+    for user in ("app", "new"):
+        _, reason, message = kafka.ready_condition(user)
+        assert (reason, "Secret mine" in message, "save it as UTF-8" in message) == ("SecretMissing", True, True)
+    assert (kafka.secret("app")["password"], kafka.secret("new")) == ("sésame", {})
+    assert kafka.logs_in("app", "sésame")
+    assert kafka.may("app", Operation.READ, "orders-eu")
+    kafka.put("mine", password="barley")
+    kafka.reconcile()
+    assert kafka.logs_in("new", "barley")
+
+
+def test_a_generated_password_that_is_overwritten_in_utf16_is_refused_and_the_login_stays(kafka: Users) -> None:
+    kafka.apply("app")
+    kafka.reconcile()
+    password = kafka.secret("app")["password"]
+    kafka.put("app", "utf-16", password="sesame")
+    kafka.world.api.now += 7200
+    kafka.reconcile()
+    assert "save it as UTF-8" in kafka.ready_condition("app")[2]
+    assert kafka.logs_in("app", password)
 
 
 def test_passwords_appear_only_in_secrets(kafka: Users, caplog: pytest.LogCaptureFixture) -> None:

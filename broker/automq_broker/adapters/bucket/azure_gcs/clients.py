@@ -17,7 +17,7 @@ from obstore.store import AzureStore, GCSStore
 
 from automq_broker.adapters.bucket.azure_gcs import credentials
 from automq_broker.adapters.bucket.azure_gcs.location import AzureLocation, GcsLocation
-from automq_broker.contract.text import utf8_of
+from automq_broker.contract.text import read_text
 from automq_broker.ports import BucketDenied
 
 log = logging.getLogger("automq.broker")
@@ -73,7 +73,7 @@ class ReloadingClients:
             "default_content_type": "application/octet-stream",
         }
         if location.ca_file is not None:
-            options["root_certificate"] = _read(location.ca_file)
+            options["root_certificate"] = _read(location.ca_file, or_latin1=True)
         config = self._config()
         try:
             return Clients(
@@ -115,8 +115,8 @@ def _stamp(path: Path) -> tuple[int, ...]:
     return status.st_mtime_ns, status.st_ctime_ns, status.st_size, status.st_ino
 
 
-def _read(path: Path) -> bytes:
+def _read(path: Path, *, or_latin1: bool = False) -> bytes:
     try:
-        return utf8_of(path.read_bytes())
+        return read_text(path, or_latin1=or_latin1).encode()
     except OSError as error:
         raise BucketDenied(f"cannot read {path}: {error.strerror}") from None

@@ -11,7 +11,7 @@ from threading import Lock
 from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
-from automq_broker.contract.text import utf8_of
+from automq_broker.contract.text import read_text
 from automq_broker.ports import BucketDenied
 
 log = logging.getLogger("automq.broker")
@@ -52,7 +52,7 @@ class ReloadingStore:
         try:
             status = ca_file.stat()
             if (stamp := (status.st_mtime_ns, status.st_size, status.st_ino)) != self._seen:
-                authorities, self._seen = utf8_of(ca_file.read_bytes()), stamp
+                authorities, self._seen = read_text(ca_file, or_latin1=True).encode(), stamp
                 self._store, self._problem = self._make(authorities), ""
         except OSError as error:
             raise BucketDenied(f"cannot read {ca_file}: {error.strerror}") from None
