@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient as Client
 from aiohttp.test_utils import TestServer as Server
-from automq_broker.admin.http import AdminServer, Response
+from automq_broker.admin.http import Response
+from automq_broker.admin.server import AdminServer
 from automq_broker.console.assets import ROOT
 from automq_operator import names
 from automq_operator.gateway.app import application

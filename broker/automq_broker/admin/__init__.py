@@ -1,6 +1,7 @@
 """The broker's admin HTTP server: health, readiness, metrics, status and the cluster API under /v1.
 
-- `http` is the server, and `pages` has /healthz, /readyz, /metrics and /status. `broker_status` decides their content.
+- `server` routes the requests, and `http` has their types. `pages` has /healthz, /readyz, /metrics and /status, and
+  `broker_status` decides their content.
 - `api` routes /v1 and checks the `token`. `cluster_views`, `table_views` and `cost` serve reads; `cluster_actions`,
   `topic_actions` and `user_actions` submit commands to the controller. `openapi` describes the API.
 - The `*_samples` modules and `request_meters` produce the metrics of `contract.metrics`, and `exposition` renders them

@@ -14,7 +14,7 @@ from automq_broker.admin.broker_status import BrokerStatus, MemoryBudgets, Servi
 from automq_broker.admin.cleaner_samples import cleaner_samples
 from automq_broker.admin.cost import ClusterCost
 from automq_broker.admin.exposition import Metrics, Source, in_steps
-from automq_broker.admin.http import AdminServer, Request, Response, Routes, problem
+from automq_broker.admin.http import Request, Response, Routes, problem
 from automq_broker.admin.loop_lag import LoopLagMonitor
 from automq_broker.admin.pages import build_routes
 from automq_broker.admin.point_calls import PointCalls
@@ -90,6 +90,9 @@ class AdminPages:
         address = self._settings.admin_address
         if address is None:
             return
+        # A broker without this port, such as `automq test-broker`, starts faster without aiohttp.
+        from automq_broker.admin.server import AdminServer  # noqa: PLC0415
+
         console = None if self._settings.node.console_mode == "off" else self._console_page
         server = AdminServer(
             self.routes(),

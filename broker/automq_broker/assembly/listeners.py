@@ -1,9 +1,7 @@
 """Builds the network server's listeners and limits from the settings."""
 
-import ssl
-
 from automq_broker.adapters.process.event_loop import connections_possible
-from automq_broker.admin.tls_acceptor import AdminTls, Plaintext
+from automq_broker.admin.tls import AdminTls, Plaintext
 from automq_broker.metadata.rows import Endpoint
 from automq_broker.network.config import BoundListener, Limits, Listener
 from automq_broker.network.tls.context import ReloadingContext, TlsFiles
@@ -78,18 +76,10 @@ def _listeners(settings: Settings, *, are_for_brokers: bool) -> list[Listener]:
 
 
 def admin_tls(settings: Settings) -> AdminTls | None:
-    """Return the admin server's TLS settings, or None without TLS. Each handshake uses the newest certificate files."""
+    """Return the admin server's TLS settings, or None without TLS."""
     if settings.node.admin_security_protocol != "SSL":
         return None
-    newest = _tls(settings, "ADMIN")
-    context = newest()
-
-    def take_newest(connection: ssl.SSLObject | ssl.SSLSocket, _name: str | None, _first: ssl.SSLContext) -> None:
-        newest.reload_if_changed()
-        connection.context = newest()
-
-    context.sni_callback = take_newest
-    return AdminTls(context, _admin_plaintext(settings))
+    return AdminTls(_tls(settings, "ADMIN"), _admin_plaintext(settings))
 
 
 def _admin_plaintext(settings: Settings) -> Plaintext:

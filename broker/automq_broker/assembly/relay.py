@@ -18,6 +18,7 @@ from automq_broker.adapters.process.event_loop import (
 )
 from automq_broker.adapters.process.io_threads import BucketConcurrency
 from automq_broker.admin import exposition, http
+from automq_broker.admin.server import AdminServer
 from automq_broker.contract import relay as contract
 from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.kernel.errors import Refused
@@ -130,7 +131,7 @@ async def _serve_pages(settings: Settings, relay: Relay, stack: contextlib.Async
         ),
     }
     host, port = parse_host_port(contract.ADMIN_LISTENER_SETTING, settings.relay.admin_listener)
-    server = http.AdminServer(routes, host=host, port=port)
+    server = AdminServer(routes, host=host, port=port)
     try:
         await server.start()
     except Refused as error:

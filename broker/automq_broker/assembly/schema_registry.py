@@ -1,4 +1,4 @@
-"""Builds the built-in schema registry. Only a broker that enables it imports this module, and with it aiohttp."""
+"""Builds the built-in schema registry. Only a broker that enables it imports this module."""
 
 import logging
 from collections.abc import Iterable
@@ -18,7 +18,7 @@ from automq_broker.schema_registry.rest.api import Api
 from automq_broker.schema_registry.rest.logins import HttpLogins
 from automq_broker.schema_registry.rest.messages import Caller, Request
 from automq_broker.schema_registry.rest.rights import Rights
-from automq_broker.schema_registry.rest.server import HttpServer
+from automq_broker.schema_registry.rest.server import RestServer
 from automq_broker.schema_registry.rest.service import RegistryService
 from automq_broker.schema_registry.store.registry import Registry
 from automq_broker.schema_registry.validation import SubjectIds
@@ -44,7 +44,7 @@ class SchemaRegistry:
         self._socket = listen(replace(self._listener, name="of the schema registry"), self._limits.backlog)
         self.port: int = self._socket.getsockname()[1]
         self._checker = Checker()
-        self._server: HttpServer | None = None
+        self._server: RestServer | None = None
         self.registry: Registry
         self.service: RegistryService
 
@@ -73,7 +73,7 @@ class SchemaRegistry:
         if others is not None:
             others.register_handler(self.service.answer_peer, READ_SCHEMAS, SUBMIT_SCHEMAS)
         logins = HttpLogins(services.logins, listener.name, clock.local) if listener.must_log_in else None
-        self._server = HttpServer(listener, self._limits, scheduler, logins, self.service.request)
+        self._server = RestServer(listener, self._limits, scheduler, logins, self.service.request)
 
     def serve(self, advertised: Iterable[Endpoint]) -> None:
         """Accept clients."""

@@ -4,4 +4,6 @@
 `tls` if the listener needs one. Each `connection` passes its requests to the handlers in arrival order and sends the
 responses in request order. `limits` bounds the memory and event loop time that clients can take, and enforces quotas.
 `metrics` is the interface through which the server reports its counters.
+
+`http` serves the admin port and the schema registry with the same sockets and TLS.
 """

@@ -45,6 +45,9 @@ class Listener:
     allows_plaintext: bool = False
     """Whether a listener with `tls` also accepts connections without it."""
 
+    allows_plaintext_on_loopback: bool = False
+    """The same for connections to a loopback address alone. Only HTTP listeners support it."""
+
     must_log_in: bool = False
     """Whether clients must authenticate with a request, even if they present a certificate."""
 

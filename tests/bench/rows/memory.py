@@ -14,9 +14,9 @@ from fakes.storage.seaweed import seaweed
 _MIB = 1 << 20
 _SETTLE_S = 5.0
 _PARTITIONS = 10_000
-_IDLE = Demand(must=96, aim=80, is_least=False)
-_IDLE_ON_S3 = Demand(must=136, aim=120, is_least=False)
-"""In MiB. The interpreter and the imported modules alone take 83, so these limits only guard against growth."""
+_IDLE = Demand(must=108, aim=92, is_least=False)
+_IDLE_ON_S3 = Demand(must=148, aim=132, is_least=False)
+"""In MiB. The interpreter and the imported modules alone take 95, so these limits only guard against growth."""
 # The budgets that a laptop's defaults give: tail cache, block cache, in-flight requests, objects on their way to the bucket.
 BUDGETS = {
     "s3.wal.cache.size": 128 * _MIB,

@@ -12,8 +12,7 @@ from contextlib import ExitStack, closing
 import pytest
 from automq_broker.network.limits.login_queue import LOGIN_S
 from automq_broker.schema_registry.formats.model import SCHEMA_BYTES_MAX
-from automq_broker.schema_registry.rest.connections import CONNECTIONS_MAX
-from automq_broker.schema_registry.rest.server import BODY_BYTES_MAX, MEMORY_BYTES_MAX
+from automq_broker.schema_registry.rest.server import BODY_BYTES_MAX, CONNECTIONS_MAX, MEMORY_BYTES_MAX
 from clients.schema_registry.rest_support import MEDIA_TYPE, Rest, enable_registry, record, referring
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, ServerConfig
 from fakes.processes.broker_process import BrokerProcess
@@ -313,7 +312,7 @@ def test_a_port_in_use_is_reported_before_the_broker_starts(rest, tmp_path):
     assert all(each in ended.stderr.splitlines()[-1] for each in ("schema registry", str(rest.port))), ended.stderr
 
 
-def test_a_broker_imports_no_format_library_and_needs_aiohttp_only_for_the_registry():
+def test_a_broker_imports_no_format_library_and_needs_aiohttp_only_to_serve_http():
     program = (
         "import sys, automq_broker.cli, automq_broker.assembly.broker; print(*sys.modules);"
         "import automq_broker.assembly.schema_registry; print(*sys.modules)"

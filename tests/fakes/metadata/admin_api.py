@@ -15,8 +15,9 @@ from uuid import UUID
 
 from automq_broker.admin.api import ClusterApi
 from automq_broker.admin.cost import ClusterCost
-from automq_broker.admin.http import AdminServer, Request, Response, json_response, text
+from automq_broker.admin.http import Request, Response, json_response, text
 from automq_broker.admin.point_calls import PointCalls
+from automq_broker.admin.server import AdminServer
 from automq_broker.admin.token import Token
 from automq_broker.cluster_jobs.erasure import ClusterErasure
 from automq_broker.contract import admin

@@ -33,7 +33,7 @@ _UNBUFFERED = "PYTHONUNBUFFERED"
 _CLIENT = ("confluent_kafka.admin",)
 _OFFLINE = ("automq_broker.offline.bucket", "automq_broker.adapters.bucket.uri", "uvloop")
 _IMPORTED_LATE = {
-    "serve": ("automq_broker.assembly.run", "uvloop"),
+    "serve": ("automq_broker.assembly.run", "automq_broker.admin.server", "uvloop"),
     "relay": ("automq_broker.assembly.relay", "uvloop"),
     "topic": _CLIENT,
     "produce": _CLIENT,

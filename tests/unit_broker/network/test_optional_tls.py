@@ -11,8 +11,9 @@ import pytest
 import uvloop
 from automq_broker.adapters.clock import SystemClock
 from automq_broker.adapters.peers import WirePeers
-from automq_broker.admin.http import AdminServer, text
-from automq_broker.admin.tls_acceptor import Plaintext
+from automq_broker.admin.http import text
+from automq_broker.admin.server import AdminServer
+from automq_broker.admin.tls import Plaintext
 from automq_broker.assembly.inter_broker import caller_tls
 from automq_broker.assembly.listeners import admin_tls, client_listeners, inter_broker_listeners
 from automq_broker.cluster.authentication import Secret
@@ -152,7 +153,7 @@ def test_the_admin_listener_serves_tls_and_plaintext_on_one_port(tmp_path, run, 
 
 
 def test_plaintext_to_the_address_of_a_pod_is_refused(tmp_path, monkeypatch):
-    monkeypatch.setattr("automq_broker.admin.tls_acceptor.is_loopback", lambda _: False)
+    monkeypatch.setattr("automq_broker.network.http.connections.is_loopback", lambda _: False)
 
     async def scenario():
         async with admin_listener(Authority(tmp_path, "ca"), Plaintext.LOOPBACK) as (_, status):

@@ -12,7 +12,8 @@ from typing import Final
 import click
 from pydantic import ConfigDict
 
-from automq_broker.admin.http import CONSOLE_PATH, AdminServer, text
+from automq_broker.admin.http import CONSOLE_PATH, text
+from automq_broker.admin.server import AdminServer
 from automq_broker.commands.common.admin_client import AdminClient
 from automq_broker.commands.common.kafka_client import Cluster
 from automq_broker.console.app import Console

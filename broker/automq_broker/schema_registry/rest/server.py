@@ -1,34 +1,29 @@
-"""The registry's HTTP server: authentication, content types, and limits on the size and time of each request."""
+"""The registry's HTTP server: authentication, content types, and the memory of the requests in progress."""
 
-import asyncio
-import logging
 import socket
 from collections.abc import Awaitable, Callable, Collection
 from http import HTTPStatus
 from typing import Final
 
 from aiohttp import hdrs, web
-from aiohttp.http import HttpProcessingError
 
 from automq_broker.contract.http_hosts import FOREIGN_HOST, is_foreign_host, is_loopback
 from automq_broker.network.config import Limits, Listener
+from automq_broker.network.http.connections import Connection, Connections
+from automq_broker.network.http.server import BadBody, HttpServer, read_body, send
+from automq_broker.network.limits.login_queue import LOGIN_S
 from automq_broker.network.limits.login_scheduler import LoginScheduler
-from automq_broker.schema_registry.rest.connections import Connection, Connections
 from automq_broker.schema_registry.rest.logins import HttpLogins
 from automq_broker.schema_registry.rest.messages import Caller, HttpError, Request, Response
 
+CONNECTIONS_MAX: Final = 1000
 BODY_BYTES_MAX: Final = 3 << 20
 """A schema of the maximum size fits even if JSON escapes triple it."""
 MEMORY_BYTES_MAX: Final = 64 << 20
 """The limit for the bodies of all requests and responses in progress."""
 _REQUEST_BYTES: Final = 16 << 10
 """The memory that each request is charged in advance. It includes a small response."""
-_WRITE_BYTES: Final = 256 << 10
 _TRANSFER_S: Final = 30.0
-_IDLE_S: Final = 60.0
-_HEADERS_MAX: Final = 48
-_HEADER_BYTES_MAX: Final = 16 << 10
-"""A token with many claims exceeds aiohttp's default of 8 KiB."""
 
 _MEDIA_TYPES: Final = (
     "application/vnd.schemaregistry.v1+json",
@@ -38,19 +33,10 @@ _MEDIA_TYPES: Final = (
 _UNTYPED: Final = "application/octet-stream"
 
 
-def _is_server_fault(record: logging.LogRecord) -> bool:
-    """Filter out aiohttp's reports of malformed requests. Anybody can cause them, and they may quote a password."""
-    return not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError | web.RequestPayloadError))
-
-
-_http_log = logging.getLogger("automq.schema_registry.http")
-_http_log.addFilter(_is_server_fault)
-
-
 class _Memory:
     """Counts the bytes that one request holds towards the server's limit."""
 
-    def __init__(self, server: "HttpServer") -> None:
+    def __init__(self, server: "RestServer") -> None:
         self._server = server
         self._size = 0
 
@@ -66,7 +52,7 @@ class _Memory:
         self._server.held_bytes -= self._size
 
 
-class HttpServer:
+class RestServer:
     """Serves the REST API with the TLS and the authentication of a client listener.
 
     `logins` is None for a listener without SASL, where the connection's certificate decides the principal.
@@ -86,40 +72,21 @@ class HttpServer:
         self._is_on_loopback = False
         self._own_names: Collection[str] = ()
         self._answer = answer
-        self._http = web.Server(
-            self._handle,
-            logger=_http_log,
-            access_log=None,
-            keepalive_timeout=_IDLE_S,
-            max_headers=_HEADERS_MAX,
-            max_field_size=_HEADER_BYTES_MAX,
-            read_bufsize=_REQUEST_BYTES,
-            auto_decompress=False,
-        )
-        self._connections = Connections(listener, limits, scheduler, self._http)
-        self._accepting: asyncio.Task[None] | None = None
+        connections = Connections(listener, limits, scheduler, CONNECTIONS_MAX, grace_s=LOGIN_S)
+        self._http = HttpServer(connections, self._handle)
 
     def start(self, sock: socket.socket, own_names: Collection[str]) -> None:
         """Accept connections on a listening socket. `own_names` are the configured host names of the registry."""
         self._is_on_loopback, self._own_names = is_loopback(sock.getsockname()[0]), own_names
-        self._accepting = asyncio.create_task(self._connections.accept(sock), name="schema registry")
+        self._http.start(sock)
 
     async def stop(self, grace_s: float) -> None:
         """Stop accepting, give the requests in progress `grace_s` to end, and close all connections."""
-        if self._accepting is not None:
-            self._accepting.cancel()
-            await asyncio.wait([self._accepting])
-        self._http.pre_shutdown()
-        await self._http.shutdown(max(grace_s / 2, 0.001))  # aiohttp waits twice, and without a limit for 0
-        self._connections.close()
+        await self._http.stop(grace_s)
 
-    async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        connection = self._connections.by_http.get(request.protocol)
-        if connection is None:  # it was closed while this request waited behind another
-            return web.Response(status=HTTPStatus.SERVICE_UNAVAILABLE)
+    async def _handle(self, request: web.BaseRequest, connection: Connection) -> web.StreamResponse:
         memory = _Memory(self)
         media_type = _accepted_type(request.headers.get(hdrs.ACCEPT, ""))
-        connection.idle_since = None
         try:
             try:
                 response = await self._respond(request, connection, memory, is_acceptable=media_type is not None)
@@ -128,7 +95,6 @@ class HttpServer:
             return await _send(request, connection, response, media_type or _MEDIA_TYPES[0])
         finally:
             memory.release()
-            connection.idle_since = asyncio.get_running_loop().time()
 
     async def _respond(
         self, request: web.BaseRequest, connection: Connection, memory: _Memory, *, is_acceptable: bool
@@ -145,7 +111,7 @@ class HttpServer:
         if not (target := request.rel_url.raw_path_qs).isascii():
             raise HttpError(HTTPStatus.BAD_REQUEST, "The path and the query must be percent-encoded")
         memory.reserve(_REQUEST_BYTES)
-        body = await _read_body(request, memory) if request.method in ("POST", "PUT") else b""
+        body = await _read_body(request, connection, memory) if request.method in ("POST", "PUT") else b""
         method = "GET" if request.method == "HEAD" else request.method
         caller = Caller(principal, connection.host)
         response = await self._answer(Request(method=method, target=target, caller=caller, body=body))
@@ -169,54 +135,28 @@ def _accepted_type(accept: str) -> str | None:
     return next((each for each in _MEDIA_TYPES if each in ranges), fallback)
 
 
-async def _read_body(request: web.BaseRequest, memory: _Memory) -> bytes:
+async def _read_body(request: web.BaseRequest, connection: Connection, memory: _Memory) -> bytes:
     # Any web page can make a browser post a form or an untyped body, also to a registry on loopback without a login.
     is_untyped = request.content_type == _UNTYPED and hdrs.ORIGIN not in request.headers
     if request.content_type not in _MEDIA_TYPES and not is_untyped:
         raise HttpError(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, f"Content-Type must be one of {', '.join(_MEDIA_TYPES)}")
     if request.headers.get(hdrs.CONTENT_ENCODING, "identity").lower() != "identity":
         raise HttpError(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "The body must not be compressed")
-    _check_size(request.content_length or 0)
-    body = bytearray()
     try:
-        async with asyncio.timeout(_TRANSFER_S):
-            if request.headers.get(hdrs.EXPECT, "").lower() == "100-continue" and request.transport is not None:
-                request.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-            while chunk := await request.content.readany():
-                _check_size(len(body) + len(chunk))
-                memory.reserve(len(chunk))
-                body += chunk
-    except TimeoutError:
-        raise HttpError(HTTPStatus.REQUEST_TIMEOUT, f"The body did not arrive within {_TRANSFER_S:.0f} s") from None
-    except (OSError, HttpProcessingError, web.RequestPayloadError):
-        raise HttpError(HTTPStatus.BAD_REQUEST, "The body is incomplete") from None
-    return bytes(body)
-
-
-def _check_size(size: int) -> None:
-    if size > BODY_BYTES_MAX:
-        raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"The body has more than {BODY_BYTES_MAX} bytes")
+        return await read_body(
+            request, connection, bytes_max=BODY_BYTES_MAX, limit_s=_TRANSFER_S, reserve=memory.reserve
+        )
+    except BadBody as error:
+        raise HttpError(error.status, str(error)) from None
 
 
 async def _send(
     request: web.BaseRequest, connection: Connection, response: Response, media_type: str
 ) -> web.StreamResponse:
-    """Write the response in pieces, so that TLS encrypts little at a time, and disconnect a client that does not read."""
-    sent = web.StreamResponse(status=response.status, headers={hdrs.CONTENT_TYPE: media_type, hdrs.SERVER: "automq"})
-    sent.content_length = len(response.body)
+    headers = {"Content-Type": media_type}
     if response.status == HTTPStatus.UNAUTHORIZED:
-        sent.headers[hdrs.WWW_AUTHENTICATE] = 'Basic realm="schema registry", charset="UTF-8"'
-    if not connection.is_authenticated:
-        sent.force_close()
-    body = memoryview(b"" if request.method == "HEAD" else response.body)
-    try:
-        async with asyncio.timeout(_TRANSFER_S):
-            await sent.prepare(request)
-            while len(body) > _WRITE_BYTES:
-                await sent.write(body[:_WRITE_BYTES])
-                body = body[_WRITE_BYTES:]
-                await asyncio.sleep(0)
-            await sent.write_eof(bytes(body))
-    except OSError:  # this includes the timeout
-        connection.abort()
-    return sent
+        headers["WWW-Authenticate"] = 'Basic realm="schema registry", charset="UTF-8"'
+    is_kept = connection.is_authenticated
+    return await send(
+        request, connection, response.status, headers, response.body, is_kept=is_kept, limit_s=_TRANSFER_S
+    )

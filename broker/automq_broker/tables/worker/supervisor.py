@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from automq_broker.admin.exposition import CONTENT_TYPE, Metrics
-from automq_broker.admin.http import AdminServer, Request, Response, text
+from automq_broker.admin.http import Request, Response, text
+from automq_broker.admin.server import AdminServer
 from automq_broker.contract import stop_signals
 from automq_broker.contract.metrics import Sample
 from automq_broker.contract.tables import CONNECTED, METRICS, PORT, RESTARTS, is_enabled

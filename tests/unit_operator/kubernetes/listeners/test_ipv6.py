@@ -7,7 +7,8 @@ import socket
 import pytest
 from aiohttp.test_utils import TestClient as Client
 from aiohttp.test_utils import TestServer as Server
-from automq_broker.admin.http import AdminServer, text
+from automq_broker.admin.http import text
+from automq_broker.admin.server import AdminServer
 from automq_broker.commands.common.settings_options import settings_from
 from automq_operator import health, names
 from automq_operator.broker_api import BrokerApi
