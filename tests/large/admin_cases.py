@@ -82,6 +82,7 @@ def most_topics_in_one_request(large):
     with large.measuring(lines_max=LINES_MAX + 400 * len(ids)):
         for request in ({"create": created}, {"change": changed}, {"delete": ids}):
             assert large.call(admin.APPLY_TOPICS, **request).refused == {}
+        until(lambda: not large.broker._running.engine.open_partitions.withdrawn)
 
 
 @covers("POST /v1/apply-topic-policies", "GET /v1/topic-policies")

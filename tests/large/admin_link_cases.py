@@ -11,7 +11,7 @@ from large.large_broker import TOPICS, LargeBroker, until
 
 _LINKED = [f"linked.{n}" for n in range(len(TOPICS) // 10)]
 _CHANGE_LINES_MAX = 1500 * len(_LINKED)
-"""One atomic metadata command links up to 200 topics, and one changes the state of all selected topics."""
+"""One atomic metadata command links up to 100 topics, and one changes the state of all selected topics."""
 
 
 class _Source(LargeBroker):

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from automq_broker.metadata.records import ConfigsChanged, Record
+from automq_broker.metadata.records import ConfigsChanged, Record, of_kind
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.ports import Metadata
 from automq_broker.settings import Settings
@@ -20,9 +20,7 @@ def build_receiver(settings: Settings, metadata: Metadata) -> ClientMetricsRecei
         receiver.subscribe(configs for (kind, _), configs in rows if kind == ResourceType.CLIENT_METRICS)
 
     def applied(records: Sequence[Record]) -> None:
-        if any(
-            isinstance(each, ConfigsChanged) and each.resource_type == ResourceType.CLIENT_METRICS for each in records
-        ):
+        if any(each.resource_type == ResourceType.CLIENT_METRICS for each in of_kind(records, ConfigsChanged)):
             load()
 
     metadata.subscribe(applied, lambda _: load())

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from automq_broker.cluster.client_zones import ZoneResolver
-from automq_broker.metadata.records import NodeForgotten, NodeRegistered, Record
+from automq_broker.metadata.records import NodeForgotten, NodeRegistered, Record, of_kind
 from automq_broker.ports import Metadata
 
 
@@ -14,7 +14,7 @@ def follow_broker_zones(zones: ZoneResolver, metadata: Metadata) -> None:
         zones.use_broker_zones(node.rack for node in metadata.state.nodes.values() if node.rack)
 
     def applied(records: Sequence[Record]) -> None:
-        if any(isinstance(record, NodeRegistered | NodeForgotten) for record in records):
+        if of_kind(records, NodeRegistered, NodeForgotten):
             update()
 
     metadata.subscribe(applied, lambda _: update())

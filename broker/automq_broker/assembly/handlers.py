@@ -22,7 +22,7 @@ from automq_broker.handlers.context import RequestContext, Services, Transaction
 from automq_broker.handlers.fetch.read_replica import ReadReplicaFetch
 from automq_broker.handlers.metadata_cache import MetadataCache
 from automq_broker.metadata.configs import group as group_configs
-from automq_broker.metadata.records import Record, TopicAdded, TopicRemoved, TopicRestored, TopicTrashed
+from automq_broker.metadata.records import Record, TopicAdded, TopicRemoved, TopicRestored, TopicTrashed, of_kind
 from automq_broker.network.connection.context import ConnectionContext
 from automq_broker.network.limits.quotas import ClientQuotas
 from automq_broker.ports import Clock, Metadata, Workers
@@ -102,8 +102,8 @@ def join_coordinators(coordinators: GroupCoordinators, running: RunningEngine) -
     metadata = running.engine.metadata
 
     def applied(records: Sequence[Record]) -> None:
-        created = frozenset(record.name for record in records if isinstance(record, TopicAdded))
-        is_any_gone = any(isinstance(record, TopicRemoved | TopicTrashed | TopicRestored) for record in records)
+        created = frozenset(record.name for record in of_kind(records, TopicAdded))
+        is_any_gone = bool(of_kind(records, TopicRemoved, TopicTrashed, TopicRestored))
         if created or is_any_gone:
             coordinators.topics_changed(created, is_any_gone=is_any_gone)
 

@@ -10,7 +10,14 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from automq_broker.metadata.records import NodeRegistered, NodeStatusChanged, NodeTakenOver, Record, VolumeGivenUp
+from automq_broker.metadata.records import (
+    NodeRegistered,
+    NodeStatusChanged,
+    NodeTakenOver,
+    Record,
+    VolumeGivenUp,
+    of_kind,
+)
 from automq_broker.metadata.state import State
 from automq_broker.ports import Clock, Metadata
 
@@ -67,7 +74,7 @@ class StatusHistory:
         metadata.subscribe(self._applied, self._record_changes)
 
     def _applied(self, records: Sequence[Record]) -> None:
-        if any(isinstance(each, (NodeRegistered, NodeStatusChanged, NodeTakenOver, VolumeGivenUp)) for each in records):
+        if of_kind(records, NodeRegistered, NodeStatusChanged, NodeTakenOver, VolumeGivenUp):
             self._record_changes(self._metadata.state)
 
     def _record_changes(self, state: State) -> None:

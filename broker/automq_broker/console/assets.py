@@ -17,18 +17,19 @@ _TYPES: Final = {
     ".svg": "image/svg+xml",
     ".json": "application/json",
 }
+_FILES: Final = {path.relative_to(ROOT).as_posix(): path for path in ROOT.rglob("*") if path.suffix in _TYPES}
+"""Listed at import, which a broker runs in a thread."""
 
 
 class Assets:
-    """Serves the web console's static files (HTML, scripts and styles) from a list that is built at startup.
+    """Serves the web console's static files (HTML, scripts and styles) from a fixed list.
 
     A path from a request never reaches the file system.
     """
 
     def __init__(self) -> None:
-        self._files = {path.relative_to(ROOT).as_posix(): path for path in ROOT.rglob("*") if path.suffix in _TYPES}
         self._headers = {
-            "Content-Security-Policy": _policy(self._files["index.html"].read_text(encoding="utf-8")),
+            "Content-Security-Policy": _policy(_FILES["index.html"].read_text(encoding="utf-8")),
             "Cross-Origin-Opener-Policy": "same-origin",
             "Cross-Origin-Resource-Policy": "same-origin",
             "Referrer-Policy": "same-origin",
@@ -36,7 +37,7 @@ class Assets:
 
     def get(self, name: str) -> Response:
         """Return the response for a file. An empty name means index.html."""
-        path = self._files.get(name or "index.html")
+        path = _FILES.get(name or "index.html")
         if path is None:
             return text("the console has no such file", HTTPStatus.NOT_FOUND)
         return Response(

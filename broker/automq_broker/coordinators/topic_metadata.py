@@ -16,6 +16,7 @@ from automq_broker.metadata.records import (
     TopicRemoved,
     TopicRestored,
     TopicTrashed,
+    of_kind,
 )
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.metadata.state import State
@@ -38,8 +39,7 @@ class TopicMetadataView:
 
     def applied(self, records: Sequence[Record]) -> None:
         """Take note of a metadata commit."""
-        changes = TopicAdded | TopicRemoved | TopicTrashed | TopicRestored | PartitionsAdded | StreamsAssigned
-        if any(isinstance(record, changes) for record in records):
+        if of_kind(records, TopicAdded, TopicRemoved, TopicTrashed, TopicRestored, PartitionsAdded, StreamsAssigned):
             self.version += 1
             self._created += [
                 (self.version, record.name) for record in records if isinstance(record, TopicAdded | TopicRestored)

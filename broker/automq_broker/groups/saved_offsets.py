@@ -32,7 +32,7 @@ from automq_broker.wire.codes import ErrorCode
 
 _RETRY_MS: Final = 100
 _TOPIC_COST, _OFFSET_COST = 10, 60
-_APPEND_CHARACTERS: Final = 50_000
+_APPEND_CHARACTERS: Final = 25_000
 """The size of one append. It keeps an append below `max.message.bytes`, and its work within one loop iteration."""
 _RECORD_CHARACTERS: Final = 150
 

@@ -9,11 +9,15 @@ field, not a thousand objects.
 
 import hashlib
 from array import array
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final
+from itertools import compress, repeat
+from typing import Final, TypeVar, cast
 from uuid import UUID
 
 from automq_broker.metadata.rows import Endpoint, ObjectRow, RangeRow
+
+R = TypeVar("R")
 
 RANGE_COLUMNS: Final = 10
 """Numbers per range in the array of a commit: stream, stream epoch, start, end, position, length, records, max
@@ -338,6 +342,14 @@ def flatten(ranges: tuple[RangeRow, ...]) -> "array[int]":
             row.max_timestamp, row.checkpoint_position, row.checkpoint_length,
         ))  # fmt: skip
     return flat
+
+
+def of_kind(records: Sequence[Record], *kinds: type[R]) -> list[R]:
+    """Return the records of these classes, in order.
+
+    COST: every subscriber sees each commit in the same loop step, so this runs no Python code for a record.
+    """
+    return cast("list[R]", list(compress(records, map(isinstance, records, repeat(kinds)))))
 
 
 def object_added(row: ObjectRow, broker_epoch: int) -> ObjectAdded:

@@ -2,8 +2,10 @@
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Callable, Iterator, Sequence
+from itertools import chain, repeat
+from operator import attrgetter, itemgetter
+from typing import Any, Final
 
 from automq_broker.kernel.errors import Corrupt
 from automq_broker.kernel.ids import Offset, StreamEpoch, StreamId
@@ -12,6 +14,8 @@ from automq_broker.objects.layout import BLOCK_ROW
 from automq_broker.objects.object_types import Buffer, IndexEntry
 
 _OWN_WEIGHT: Final = 8
+_STREAM_ID, _EPOCH, _BLOCK_COUNT = itemgetter(0), itemgetter(1), itemgetter(-1)
+"""The columns of a slice's row in the index."""
 
 
 class BlockTable:
@@ -27,12 +31,9 @@ class BlockTable:
         with checked_index(tail) as (view, trailer):
             slices = sorted(packed_slices(view), key=lambda each: each.row[0])
         self._object_id = trailer.object_id
-        self._rows = b"".join(each.blocks for each in slices)
-        self._streams: array[int] = array("q")
-        self._epochs: array[int] = array("q")
-        for (stream_id, epoch, *_, blocks), _, _ in slices:
-            self._streams.extend([stream_id] * blocks)
-            self._epochs.extend([epoch] * blocks)
+        self._rows = b"".join(map(attrgetter("blocks"), slices))
+        rows = list(map(attrgetter("row"), slices))
+        self._streams, self._epochs = _per_block(rows, _STREAM_ID), _per_block(rows, _EPOCH)
 
     @property
     def weight(self) -> int:
@@ -57,3 +58,8 @@ class BlockTable:
     def _entry(self, place: int) -> IndexEntry:
         row = BLOCK_ROW.unpack_from(self._rows, place * BLOCK_ROW.size)
         return IndexEntry(StreamId(self._streams[place]), StreamEpoch(self._epochs[place]), *row)
+
+
+def _per_block(rows: Sequence[Any], column: Callable[[Any], int]) -> "array[int]":
+    """Return a column of the slices' rows, with each value repeated for every block of its slice."""
+    return array("q", chain.from_iterable(map(repeat, map(column, rows), map(_BLOCK_COUNT, rows))))

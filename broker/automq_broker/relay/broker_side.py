@@ -15,7 +15,7 @@ from automq_broker.contract import metrics
 from automq_broker.contract.metrics import Sample
 from automq_broker.contract.relay import ENDPOINT_NAME
 from automq_broker.metadata.control.topics import is_cordoned
-from automq_broker.metadata.records import ConfigsChanged, Record
+from automq_broker.metadata.records import ConfigsChanged, Record, of_kind
 from automq_broker.metadata.rows import NodeRow, NodeStatus, ResourceType
 from automq_broker.ports import Metadata
 from automq_broker.relay import handshake
@@ -114,7 +114,7 @@ class RelayWatcher:
 
     def _follow_cordons(self, records: Sequence[Record]) -> None:
         """ORDER: a cordon takes effect before the partition moves that follow it make clients refresh their metadata."""
-        if any(isinstance(each, ConfigsChanged) and each.resource_type == ResourceType.BROKER for each in records):
+        if any(each.resource_type == ResourceType.BROKER for each in of_kind(records, ConfigsChanged)):
             self.update_routes()
 
     def _read_metadata(self, broker_port: int) -> bool:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from automq_broker.contract.config_rows import ConfigRow, ConfigSource
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.metadata.configs import topic as topic_configs
-from automq_broker.metadata.records import ConfigsChanged, Record
+from automq_broker.metadata.records import ConfigsChanged, Record, of_kind
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.ports import Metadata
 from automq_broker.settings.model import Settings
@@ -80,7 +80,7 @@ class LiveConfigs:
         """Call `take` with the effective settings now, and again whenever a dynamic config changes."""
 
         def applied(records: Sequence[Record]) -> None:
-            if any(isinstance(record, ConfigsChanged) for record in records):
+            if of_kind(records, ConfigsChanged):
                 take(self.settings)
 
         self._metadata.subscribe(applied, lambda _: take(self.settings))

@@ -61,7 +61,7 @@ def _read(codec: Codec, cursor: Cursor) -> Steps[Any]:
                 setattr(message, step.name, (yield from _read(step.codec, cursor)))
             else:
                 step(cursor, message)
-        yield _ITEM_COST
+        yield _ITEM_COST + len(layout.read_steps)
         return message
     count = layout.read_count(cursor)
     return None if count < 0 else (yield from _read_items(layout.item, cursor, count))

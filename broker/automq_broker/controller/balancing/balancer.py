@@ -8,7 +8,7 @@ missed move only leaves the load uneven, and owners carry out its moves like any
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -23,7 +23,7 @@ from automq_broker.kernel.ids import NodeId, StreamId
 from automq_broker.metadata.commands import AssignStreams
 from automq_broker.metadata.control.topics import is_cordoned
 from automq_broker.metadata.durability import Policy
-from automq_broker.metadata.records import Record, StreamsAssigned
+from automq_broker.metadata.records import Record, StreamsAssigned, of_kind
 from automq_broker.metadata.rows import NO_NODE, NodeRow, NodeStatus
 from automq_broker.metadata.state import State
 from automq_broker.ports import Clock, Workers
@@ -130,10 +130,10 @@ class Balancer:
         """Return the seconds since a broker reported its load."""
         return self._clock.monotonic() - rates.heard_at
 
-    def _applied(self, records: Iterable[Record]) -> None:
+    def _applied(self, records: Sequence[Record]) -> None:
         """Record moves on every broker, so that a new controller knows the moves of its predecessor."""
-        for record in records:
-            if isinstance(record, StreamsAssigned) and record.node_id != NO_NODE:
+        for record in of_kind(records, StreamsAssigned):
+            if record.node_id != NO_NODE:
                 self._rest.moved(record.stream_ids, self._clock.monotonic(), self._config().pacing.rest_s)
 
     def _check_active_controller(self) -> None:

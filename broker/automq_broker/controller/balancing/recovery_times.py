@@ -17,6 +17,7 @@ from automq_broker.metadata.records import (
     NodeTakenOver,
     Record,
     VolumeGivenUp,
+    of_kind,
 )
 from automq_broker.metadata.rows import NodeStatus
 from automq_broker.metadata.state import State
@@ -54,7 +55,7 @@ class RecoveryTimes:
         return [(node_id, stage, now - since) for node_id, (stage, since) in sorted(self._since.items())]
 
     def _applied(self, records: Sequence[Record]) -> None:
-        if any(isinstance(record, _OF_NODES) for record in records):
+        if of_kind(records, *_OF_NODES):
             self._update(self._metadata.state)
 
     def _update(self, state: State) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from automq_broker.contract.takeover import survivor_of
 from automq_broker.controller.balancing.decision_log import DecisionLog
 from automq_broker.controller.node import MetadataNode
-from automq_broker.metadata.records import NodeTakenOver, Record
+from automq_broker.metadata.records import NodeTakenOver, Record, of_kind
 
 
 class TakeoverLog:
@@ -19,9 +19,8 @@ class TakeoverLog:
 
     def _applied(self, records: Sequence[Record]) -> None:
         if self._metadata.is_active_controller:
-            for record in records:
-                if isinstance(record, NodeTakenOver):
-                    self._note(record)
+            for record in of_kind(records, NodeTakenOver):
+                self._note(record)
 
     def _note(self, grant: NodeTakenOver) -> None:
         survivor = survivor_of(grant.takeover)

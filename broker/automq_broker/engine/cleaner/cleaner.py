@@ -44,7 +44,7 @@ from automq_broker.ports import Clock, Helper, HelperLost, Helpers, NotFound
 
 log = logging.getLogger("automq.cleaner")
 
-_CHECKED_AT_ONCE = 100
+_CHECKED_AT_ONCE = 25
 """The number of partitions checked per event loop iteration."""
 
 _PASS_ERRORS = (UnreadableObjects, NotFound, Corrupt, Refused, TimeoutError)

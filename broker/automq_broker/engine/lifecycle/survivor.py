@@ -14,7 +14,7 @@ from automq_broker.concurrency.backoff import Backoff
 from automq_broker.contract.adopt import AdoptOutcome, AdoptReport
 from automq_broker.contract.takeover import Survivor
 from automq_broker.metadata import takeovers
-from automq_broker.metadata.records import NodeTakenOver, Record
+from automq_broker.metadata.records import NodeTakenOver, Record, of_kind
 from automq_broker.metadata.rows import NodeRow
 from automq_broker.ports import Clock, Metadata
 
@@ -79,7 +79,7 @@ class TakeoverRunner:
         granted = asyncio.Event()
 
         def applied(records: Sequence[Record]) -> None:
-            if any(isinstance(record, NodeTakenOver) for record in records):
+            if of_kind(records, NodeTakenOver):
                 granted.set()
 
         self._metadata.subscribe(applied, lambda _: granted.set())

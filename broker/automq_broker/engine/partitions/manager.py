@@ -200,7 +200,7 @@ class OpenPartitions:
                     row = self._metadata.state.topic(record.resource_name)
                     if row is not None:
                         self._dirty[row.topic_id] = None
-                        self._apply_link(row)
+                        self._follow_link(row.name, self._partitions_of(each.stream_id for each in row.partitions))
                 case meta_records.ConfigsChanged(resource_type=ResourceType.BROKER, resource_name=name):
                     if not is_keyspace(name):
                         self._all_dirty = True
@@ -221,51 +221,44 @@ class OpenPartitions:
 
         SAFETY: at once, however long opens take; writes for a new topic of that name would be lost.
         """
-        if any(isinstance(record, meta_records.TopicRemoved) for record in records):
+        if meta_records.of_kind(records, meta_records.TopicRemoved):
             self._has_deleted = True
             for partition in self._deleted():
                 self.stop_serving(partition)
 
     def _withdraw_trashed(self, records: Sequence[meta_records.Record]) -> None:
         """Withdraw the partitions of trashed topics. SAFETY: at once, as for deleted topics."""
-        for record in records:
-            if isinstance(record, meta_records.TopicTrashed | meta_records.TopicRestored):
-                topic_id = record.new_topic_id if isinstance(record, meta_records.TopicRestored) else record.topic_id
-                topic = self._metadata.state.stored_topics.get(topic_id)
-                for stream_id in topic.streams if topic else ():
-                    if (partition := self.by_stream.get(StreamId(stream_id))) is not None:
-                        self._follow_trash(partition)
+        topic_ids = [record.topic_id for record in meta_records.of_kind(records, meta_records.TopicTrashed)]
+        topic_ids += [record.new_topic_id for record in meta_records.of_kind(records, meta_records.TopicRestored)]
+        for topic in filter(None, map(self._metadata.state.stored_topics.get, topic_ids)):
+            self._follow_trash(topic.topic_id, self._partitions_of(topic.streams))
 
-    def _follow_trash(self, partition: Partition) -> None:
-        """Withdraw a partition whose topic is in the trash, or was restored since the partition was opened."""
+    def _partitions_of(self, stream_ids: Iterable[int]) -> list[Partition]:
+        return [self.by_stream[StreamId(each)] for each in stream_ids if each in self.by_stream]
+
+    def _follow_trash(self, topic_id: uuid.UUID, partitions: Iterable[Partition]) -> None:
+        """Withdraw these partitions of a topic if it is in the trash, or was restored since they were opened."""
         state = self._metadata.state
-        topic = state.stored_topics[state.streams[partition.stream_id].topic_id]
-        first_epoch = trash.restored_epoch(state.configs(ResourceType.TOPIC, topic.name))
-        is_current = topic.topic_id not in state.trash and partition.stream_epoch >= first_epoch
-        if is_current or not partition.takes_markers:
-            return
-        self._refuse_clients(partition)
-        self._remove_name(partition)
-        partition.topic = topic.name  # objects record it, so that a rescue knows a trashed topic
-        self.withdrawn[partition.stream_id] = partition
-        self.has_withdrawn.set()
+        name, is_trashed = state.stored_topics[topic_id].name, topic_id in state.trash
+        first_epoch = trash.restored_epoch(state.configs(ResourceType.TOPIC, name))
+        for partition in partitions:
+            if partition.takes_markers and (is_trashed or partition.stream_epoch < first_epoch):
+                self._refuse_clients(partition)
+                self._remove_name(partition)
+                partition.topic = name  # objects record it, so that a rescue knows a trashed topic
+                self.withdrawn[partition.stream_id] = partition
+                self.has_withdrawn.set()
 
-    def _apply_link(self, topic: TopicRow) -> None:
-        """Open or close a topic's partitions to clients' writes. SAFETY: in the loop step in which the metadata changes."""
-        for row in topic.partitions:
-            if (partition := self.by_stream.get(row.stream_id)) is not None:
-                self._set_link(partition)
-
-    def _set_link(self, partition: Partition) -> None:
+    def _follow_link(self, topic: str, partitions: Iterable[Partition]) -> None:
+        """Open or close partitions of a topic to clients' writes. SAFETY: in the loop step in which the metadata changes."""
         state = self._metadata.state
-        if (row := links.linked(state.configs(ResourceType.TOPIC, partition.topic))) is not None:
-            is_promoted = row.state is links.TopicState.PROMOTED
-            partition.log.cut_offset = max(0, row.cut_offset(partition.index)) if is_promoted else 0
-            if not is_promoted:
-                partition.log.set_link(row.link, links.local_ids_from(state, row))
-                return
-        if partition.log.link:
-            partition.log.set_link("")
+        row = links.linked(state.configs(ResourceType.TOPIC, topic))
+        is_promoted = row is not None and row.state is links.TopicState.PROMOTED
+        link, local_ids_from = ("", 0) if row is None or is_promoted else (row.link, links.local_ids_from(state, row))
+        for partition in partitions:
+            if row is not None:
+                partition.log.cut_offset = max(0, row.cut_offset(partition.index)) if is_promoted else 0
+            partition.log.set_link(link, local_ids_from)
 
     def reloaded(self, _: object) -> None:
         """Handle a reload of the metadata: reconcile all topics, and apply log start offsets that moved meanwhile."""
@@ -275,8 +268,9 @@ class OpenPartitions:
                 self.stop_serving(self.by_stream[stream_id])
             else:
                 self._advance_start(stream_id, stream.start_offset)
-                self._follow_trash(self.by_stream[stream_id])
-                self._set_link(self.by_stream[stream_id])
+                partition = self.by_stream[stream_id]
+                self._follow_trash(stream.topic_id, [partition])
+                self._follow_link(partition.topic, [partition])
         self._all_dirty = self._has_deleted = True
         self._wake.set()
 
@@ -456,7 +450,7 @@ class OpenPartitions:
         if stream is None or current is None:
             return None
         partition = self._register(current, index, stream, opened)
-        self._follow_trash(partition)
+        self._follow_trash(partition.topic_id, [partition])
         return partition
 
     def _register(self, topic: TopicRow, index: int, stream: StreamRow, opened: Opened) -> Partition:
@@ -483,7 +477,7 @@ class OpenPartitions:
             log=log,
             replay_from=opened.committed_end,
         )
-        self._set_link(partition)
+        self._follow_link(partition.topic, [partition])
         self.by_stream[stream.stream_id] = partition
         self.by_name[topic.name, index] = partition
         return partition

@@ -20,7 +20,7 @@ from automq_broker.kernel.errors import ClientFault, Retry
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata import restored
 from automq_broker.metadata.keyspaces import RESTORE_HOLDS
-from automq_broker.metadata.records import Record, TopicTrashed
+from automq_broker.metadata.records import ConfigsChanged, Record, TopicTrashed, of_kind
 from automq_broker.metadata.rows import TrashedTopic
 from automq_broker.metadata.trash import PurgeTopic
 from automq_broker.ports import Clock, Metadata
@@ -61,7 +61,7 @@ class TrashPurger:
         metadata.subscribe(self._applied, lambda _: self._has_grown.set())
 
     def _applied(self, records: Sequence[Record]) -> None:
-        if any(isinstance(record, TopicTrashed) or RESTORE_HOLDS.is_changed_by(record) for record in records):
+        if of_kind(records, TopicTrashed) or any(map(RESTORE_HOLDS.is_changed_by, of_kind(records, ConfigsChanged))):
             self._has_grown.set()
 
     async def run(self) -> None:

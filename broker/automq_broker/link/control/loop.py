@@ -17,7 +17,7 @@ from automq_broker.link.control.topic_sync import TopicSync
 from automq_broker.link.rules.notes import Notes
 from automq_broker.metadata import keyspaces, links
 from automq_broker.metadata.links import Link
-from automq_broker.metadata.records import ConfigsChanged, Record
+from automq_broker.metadata.records import ConfigsChanged, Record, of_kind
 from automq_broker.metadata.rows import LINK_CONFIG
 
 log = logging.getLogger("automq.link")
@@ -151,12 +151,11 @@ class ControlLoop:
                 task.cancel()
 
     def _on_records(self, records: Sequence[Record]) -> None:
-        for record in records:
-            if isinstance(record, ConfigsChanged):
-                if keyspaces.LINKS.is_changed_by(record):
-                    self._wake(is_link=True)
-                elif self.running and LINK_CONFIG in record.upserts:
-                    self._wake(is_link=False)
+        for record in of_kind(records, ConfigsChanged):
+            if keyspaces.LINKS.is_changed_by(record):
+                self._wake(is_link=True)
+            elif self.running and LINK_CONFIG in record.upserts:
+                self._wake(is_link=False)
 
     def _wake(self, *, is_link: bool) -> None:
         if is_link:

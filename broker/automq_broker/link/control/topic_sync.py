@@ -22,7 +22,9 @@ from automq_broker.metadata.rows import ResourceType, is_hidden_config
 log = logging.getLogger("automq.link")
 
 TOPICS_PER_STEP: Final = 200
-"""The topics in one config request or commit. It bounds the time for which a step blocks the event loop."""
+"""The topics in one config request. It bounds the time for which a step blocks the event loop."""
+_NEW_TOPICS_PER_COMMIT: Final = 100
+"""The controller creates the topics of one command in one step of the event loop."""
 
 GONE_AFTER_S: Final = 15.0
 """How long a topic must be missing or different before it fails. A source broker can answer from old metadata."""
@@ -231,7 +233,7 @@ def _chunks(topics: Sequence[SourceTopic]) -> Iterator[list[SourceTopic]]:
     chunk: list[SourceTopic] = []
     partitions = 0
     for topic in topics:
-        if len(chunk) == TOPICS_PER_STEP or partitions + len(topic.partitions) > PARTITIONS_MAX:
+        if len(chunk) == _NEW_TOPICS_PER_COMMIT or partitions + len(topic.partitions) > PARTITIONS_MAX:
             yield chunk
             chunk, partitions = [], 0
         chunk.append(topic)

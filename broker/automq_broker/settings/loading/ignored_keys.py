@@ -8,7 +8,7 @@ advice.
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
-from functools import cache
+from functools import cache, lru_cache
 
 from automq_broker.contract.config_rows import ConfigType
 from automq_broker.settings.loading.ignored_kafka_keys import (
@@ -210,6 +210,7 @@ _REASONS: tuple[tuple[str, str], ...] = (
 )
 
 
+@lru_cache(maxsize=1024)
 def why_ignored(key: str) -> str | None:
     """Return why a Kafka or AutoMQ key has no effect here, or None if the key is unknown."""
     if key not in ignorable_keys() and not key.startswith(PLUGIN_PREFIXES):
