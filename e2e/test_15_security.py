@@ -48,6 +48,7 @@ def test_default_cluster_admits_only_its_users_and_revokes_acls_within_seconds(
         kubectl, f"{anonymous} -X security.protocol=SSL -X ssl.ca.location=/users/scram/ca.crt"
     )
     (pod,) = brokers(kubectl)
+    check_admin_port(kubectl, pod)
     kubectl.run(
         "exec", "-i", pod, "--", "sh", "-c", "cat > /tmp/client", stdin=secret(kubectl, "scram")["client.properties"]
     )
@@ -97,6 +98,17 @@ def test_ca_certificates_passwords_and_broker_secret_rotate_while_clients_write(
     assert refusal(kubectl, old.format("scram")) == ""
     kubectl.patch("amqu", "scram", {"spec": {"authentication": {"previousPasswordSeconds": 0}}})
     eventually(lambda: "Authentication failed" in refusal(kubectl, old.format("scram")), "the old password is refused")
+
+
+def check_admin_port(kubectl: Kubectl, pod: str) -> None:
+    """Check that other pods reach the admin port only with TLS, and that commands in the broker's pod need no CA."""
+    trusted = kubectl.get("configmap", "orders.internal-ca")["data"]["ca.crt"]
+    kubectl.run("exec", "-i", "shop", "--", "sh", "-c", "cat > /tmp/internal-ca", stdin=trusted)
+    metrics = f"orders-brokers.{kubectl.namespace}.svc:9644/metrics"
+    assert "automq_" in shell(kubectl, f"curl -sSf --cacert /tmp/internal-ca https://{metrics}")
+    assert refusal(kubectl, f"curl -sSf http://{metrics}")
+    listed = ["automq", "cluster", "brokers", "--token-file", "/etc/automq/secrets/admin.token"]
+    assert "ACTIVE" in kubectl.execute(pod, listed, seconds=budgets.POD_RUNS)
 
 
 def delete_and_restore(kubectl: Kubectl, pod: str) -> None:

@@ -3,11 +3,13 @@
 import asyncio
 import http.client
 import socket
+import ssl
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from time import monotonic
-from typing import Any, Final, ParamSpec, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, ParamSpec, Protocol, TypeVar, cast
 from urllib.parse import urlencode
 
 from automq_broker.contract import admin, metrics, readiness
@@ -15,6 +17,7 @@ from automq_broker.contract.durability import Durability
 from prometheus_client.parser import text_string_to_metric_families
 from pydantic import ValidationError
 
+from automq_operator import names
 from automq_operator.world import Broker, Status
 
 A = TypeVar("A", bound=admin.Answer)
@@ -121,6 +124,57 @@ class Metadata:
         return controller.epoch, newest_epoch, self.cluster.answered_by == controller.node_id
 
 
+class Trust(NamedTuple):
+    """What the certificate of a broker's admin port must have: one of these CAs, given in PEM, and this name."""
+
+    authorities: str
+    server_name: str
+
+    @classmethod
+    def of(cls, pod: Mapping[str, Any], authorities: str) -> "Trust | None":
+        """Return what to verify at a broker pod; None if its admin port has no TLS."""
+        if names.internal_tls_of(pod) is names.InternalTls.OFF:
+            return None
+        return cls(authorities, names.brokers_domain(names.cluster_of(pod), pod["metadata"]["namespace"]))
+
+    @property
+    def context(self) -> ssl.SSLContext:
+        """The TLS context. It is the same object for the same CAs, so connection pools can reuse their connections."""
+        return _context(self.authorities)
+
+
+@lru_cache(maxsize=1024)
+def _context(authorities: str) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.sslsocket_class = _TlsSocket
+    with suppress(ssl.SSLError, ValueError, TypeError):  # without a readable CA, every handshake fails
+        context.load_verify_locations(cadata=authorities)
+    return context
+
+
+class Address(NamedTuple):
+    """The host and port of a broker's admin listener. `trust` is None for plain HTTP."""
+
+    host: str
+    port: int
+    trust: Trust | None = None
+
+    @property
+    def url(self) -> str:
+        """The URL without a path."""
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"{'https' if self.trust else 'http'}://{host}:{self.port}"
+
+    @property
+    def tls_options(self) -> dict[str, Any]:
+        """The arguments with which an aiohttp request verifies the broker."""
+        return {"ssl": self.trust.context, "server_hostname": self.trust.server_name} if self.trust else {}
+
+
+Addresses = Mapping[int, Address | tuple[str, int]]
+"""The brokers' admin listeners by node id."""
+
+
 class _Socket(socket.socket):
     """A socket that stops receiving at a deadline, so that a slow, endless response cannot block a shared thread.
 
@@ -136,8 +190,16 @@ class _Socket(socket.socket):
         return super().recv_into(*arguments, **options)
 
 
+class _TlsSocket(_Socket, ssl.SSLSocket):
+    """The same with TLS."""
+
+
 class _Connection(http.client.HTTPConnection):
-    """An HTTP connection that limits the total time of a response, in addition to the idle timeout."""
+    """An HTTP or HTTPS connection that limits the total time of a response, in addition to the idle timeout."""
+
+    def __init__(self, address: Address, timeout_s: float) -> None:
+        super().__init__(address.host, address.port, timeout=timeout_s)
+        self._trust = address.trust
 
     def connect(self) -> None:
         """See http.client.HTTPConnection."""
@@ -147,15 +209,19 @@ class _Connection(http.client.HTTPConnection):
             super().connect()
         finally:
             self.timeout = timeout_s
-        self.sock = _Socket(fileno=self.sock.detach())
+        if self._trust is None:
+            self.sock = _Socket(fileno=self.sock.detach())
+        else:
+            secured = self._trust.context.wrap_socket(self.sock, server_hostname=self._trust.server_name)
+            self.sock = cast(_TlsSocket, secured)
         self.sock.settimeout(timeout_s)
         self.sock.ends_at = monotonic() + _WHOLE_FACTOR * (timeout_s or 0.0)
 
 
 class BrokerApi:
-    """Client for the admin API of one cluster's brokers. `addresses` maps each node id to a host and port."""
+    """Client for the admin API of one cluster's brokers."""
 
-    def __init__(self, addresses: Mapping[int, tuple[str, int]], token: str) -> None:
+    def __init__(self, addresses: Addresses, token: str) -> None:
         self._addresses = addresses
         self.token = token
         self._permits = asyncio.Semaphore(_AT_ONCE)
@@ -265,8 +331,7 @@ class BrokerApi:
     @contextmanager
     def _connected(self, node_id: int, timeout_s: float) -> Iterator[http.client.HTTPConnection]:
         """Open a connection, and turn its network and HTTP errors into NoAnswerError."""
-        host, port = self._addresses[node_id]
-        connection = _Connection(host, port, timeout=timeout_s)
+        connection = _Connection(Address(*self._addresses[node_id]), timeout_s)
         try:
             yield connection
         except (OSError, http.client.HTTPException) as error:

@@ -92,6 +92,10 @@ RESTART: Final = f"{PREFIX}/restart"
 """Annotation of an AutoMQCluster: any new value triggers a rolling restart."""
 RESTART_BROKER: Final = f"{PREFIX}/restart-broker"
 """Annotation of a broker pod: drain and restart this broker when the rollout allows. The new pod does not have it."""
+INTERNAL_TLS: Final = f"{PREFIX}/internal-tls"
+"""Annotation of a broker pod: its `InternalTls`. It is absent for OFF, because a new annotation would restart the pod."""
+INTERNAL_CA: Final = f"{PREFIX}/internal-ca"
+"""Annotation of the headless Service: the admin port's CAs, for the console's gateway, which may read no ConfigMap."""
 RECLAIM: Final = f"{PREFIX}/reclaim-policy"
 """Annotation of a PersistentVolume: its reclaim policy before the operator set Retain."""
 NO_PRUNING: Final[Mapping[str, str]] = {
@@ -131,6 +135,7 @@ CONFIG_DIR: Final = "/etc/automq/config"
 SECRETS_DIR: Final = "/etc/automq/secrets"
 TLS_DIR: Final = "/etc/automq/tls"
 TLS_VOLUME: Final = "automq-tls"
+INTERNAL_CA_DIR: Final = "/etc/automq/internal-ca"
 OAUTH_DIR: Final = "/etc/automq/oauth"
 API_ACCESS_DIR: Final = "/etc/automq/kubernetes"
 API_ACCESS_VOLUME: Final = "automq-kubernetes"
@@ -159,6 +164,7 @@ LOGIN_KEY: Final = "client.properties"
 COMMON_KEY: Final = "common"
 """ConfigMap key of the settings that all brokers share. Each other key is the file of one broker."""
 TLS_KEY: Final = "tls-combined.pem"
+NEXT_TLS_KEY: Final = f"{TLS_KEY}.next"
 CA_KEY: Final = "ca.crt"
 
 LOG_IN_BUCKET: Final = "bucket"
@@ -187,6 +193,21 @@ class Pool(StrEnum):
     def offset(self) -> int:
         """The pool's first node id, counted from the start of a zone's range."""
         return SECOND_POOL_OFFSET if self is Pool.SECOND else 0
+
+
+class InternalTls(StrEnum):
+    """Whether a broker uses TLS on the inter-broker listener and the admin port. `observe.internal_tls` chooses it."""
+
+    OFF = "off"
+    OPTIONAL = "optional"
+    """The broker accepts both, and calls other brokers with TLS if they have it."""
+    REQUIRED = "required"
+
+
+def internal_tls_of(pod: Mapping[str, Any]) -> InternalTls:
+    """Return the stage of a broker pod or its template."""
+    given = (pod["metadata"].get("annotations") or {}).get(INTERNAL_TLS)
+    return next((each for each in InternalTls if each == given), InternalTls.OFF)
 
 
 def pool_of(node_id: int) -> Pool:
@@ -315,6 +336,11 @@ def headless_service(cluster: str) -> str:
     return f"{cluster}-brokers"
 
 
+def brokers_domain(cluster: str, namespace: str) -> str:
+    """Return the DNS name of the headless Service, which is also the suffix of the brokers' names."""
+    return f"{headless_service(cluster)}.{namespace}.svc"
+
+
 def bootstrap_service(cluster: str) -> str:
     """Return the name of the bootstrap Service for clients inside the Kubernetes cluster."""
     return f"{cluster}-bootstrap"
@@ -354,7 +380,7 @@ def config_map(cluster: str, digest: str, part: int = 0) -> str:
 
 
 def internal_secret(cluster: str) -> str:
-    """Return the name of the Secret with the inter-broker secret, the admin token and the logins of links."""
+    """Return the name of the Secret with the inter-broker secret and certificate, the admin token and links' logins."""
     return f"{cluster}-internal"
 
 
@@ -381,6 +407,11 @@ def certificate_secret(cluster: str) -> str:
 def authorities(cluster: str) -> str:
     """Return the name of the ConfigMap with the CA certificates that clients trust."""
     return f"{cluster}-ca"
+
+
+def internal_authorities(cluster: str) -> str:
+    """Return the name of the ConfigMap with the admin port's CA certificates. No cluster's name has a dot."""
+    return f"{cluster}.internal-ca"
 
 
 def is_loaded_image(image: str) -> bool:

@@ -472,6 +472,10 @@ class World:
     """The feature levels that the brokers support and that the operator should raise."""
     features_off: tuple[str, ...] = ()
     """The protections and functions that are off until the feature levels are raised."""
+    is_internal_tls_off: bool = False
+    """Whether clients use TLS while a broker accepts plaintext from other brokers and on its admin port."""
+    is_internal_tls_allowed: bool = False
+    """Whether that changes without a further step of the user."""
     configs: tuple[tuple[str, str], ...] | None = None
     """The dynamic configs in force for all brokers; None if the brokers do not report them."""
     configs_managed: tuple[str, ...] | None = None

@@ -40,4 +40,4 @@ def test_the_ingress_leads_to_a_gateway_that_may_only_list_the_pods_of_its_names
         role["metadata"]["name"]
     ]
     assert role["metadata"]["namespace"] == "shop"
-    assert role["rules"] == [{"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]}]
+    assert role["rules"] == [{"apiGroups": [""], "resources": ["pods", "services"], "verbs": ["list"]}]

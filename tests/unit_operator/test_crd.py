@@ -133,7 +133,7 @@ WRONG = [
     ({"storage": {"gcs": {"bucket": "orders"}}, "wal": {"type": "S3", "s3": {"bucket": "logs"}}}, "need storage.s3"),
     ({"wal": {"s3": {"bucket": "logs"}}}, "wal.s3 needs wal.type S3"),
     ({"brokers": {"config": {"node.id": "1"}}}, "a setting that the operator manages"),
-    ({"brokers": {"config": {"admin.listener.security.protocol": "SSL"}}}, "use plain HTTP"),
+    ({"brokers": {"config": {"admin.listener.security.protocol": "SSL"}}}, "is managed by the operator"),
     ({"brokers": {"resources": {"limits": {"memory": "1GB"}}}}, "'1GB' does not match"),
     ({"relay": {}, "zones": ["a"]}, "relay needs at least two zones"),
     ({"relay": {}, "listeners": [{"name": "a", "type": "LoadBalancer"}]}, "relay needs a listener of type Internal"),

@@ -18,6 +18,7 @@ from automq_operator.manifests.config import common, config_maps, digest, mounte
 from automq_operator.manifests.manifests import manifests
 from automq_operator.manifests.pods import broker_template, revision
 from automq_operator.spec import AutoMQClusterSpec
+from fakes.security.certificates import Authority
 from unit_operator.manifests_support import KEY, SPECS, STEP, cluster, everything
 
 GOLDEN = Path(__file__).parent / "golden"
@@ -61,7 +62,7 @@ REVISIONS = {
 @pytest.mark.parametrize("name", SPECS)
 def test_a_new_version_of_the_operator_rolls_no_brokers(name: str) -> None:
     """Changing one of these revisions restarts every broker of every cluster at the next operator upgrade."""
-    pinned = cluster(name)
+    pinned = cluster(name, tls_stage=names.InternalTls.OFF)  # until the upgrade's last step
     pinned = replace(pinned, spec=pinned.spec.model_copy(update={"version": "0.1.0"}))
     assert revision(pinned) == REVISIONS[name]
 
@@ -89,10 +90,13 @@ def test_the_broker_takes_the_configuration(name: str, tmp_path: Path) -> None:
 
 def test_an_adopter_calls_brokers_without_an_address_or_the_certificate_for_clients(tmp_path: Path) -> None:
     path = tmp_path / names.COMMON_KEY
-    path.write_text(common(cluster("full")))
+    path.write_text(common(cluster("full")).replace(names.SECRETS_DIR, str(tmp_path)))
+    authority = Authority(tmp_path, "ca")
+    authority.issue("broker", file_name=names.TLS_KEY)
+    authority.file.rename(tmp_path / names.CA_KEY)
     settings = settings_from(path, {}, ("node.id=0",))
-    assert any(each.is_tls for each in settings.listeners)
-    assert caller_tls(settings) is None
+    assert any(each.is_tls and each.name != "INTERNAL" for each in settings.listeners)
+    assert caller_tls(settings) is not None
 
 
 def test_bucket_wal_settings_are_understood_by_the_broker(tmp_path: Path) -> None:

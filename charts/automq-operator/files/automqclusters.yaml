@@ -117,9 +117,9 @@ spec:
                 enum:
                 - Manual
                 - Automatic
-                description: 'Automatic: after a rollout, the operator raises all feature levels to those of the new release.
-                  You then cannot roll back to a release that lacks one of them. Manual: a rollback remains possible, and
-                  the condition UpgradePending lists what is still off.'
+                description: 'Automatic: after a rollout, the operator raises all feature levels to those of the new release,
+                  and turns on what the last release could not work with. You then cannot roll back. Manual: a rollback remains
+                  possible, and the condition UpgradePending lists what is still off.'
                 default: Manual
               brokers:
                 type: object
@@ -337,11 +337,17 @@ spec:
                         - message: config contains a setting that the operator manages; use the corresponding field of the
                             spec instead
                           rule: 'false'
+                      automq.tls.allow.plaintext:
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: config contains a setting that the operator manages; use the corresponding field of the
+                            spec instead
+                          rule: 'false'
                       admin.listener.security.protocol:
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
-                        - message: 'admin.listener.security.protocol must be PLAINTEXT: probes and the operator use plain
-                            HTTP'
+                        - message: 'admin.listener.security.protocol is managed by the operator: the admin port has TLS if
+                            a listener has'
                           rule: self == 'PLAINTEXT'
                     maxProperties: 200
                   template:
@@ -3403,9 +3409,9 @@ spec:
                 enum:
                 - Manual
                 - Automatic
-                description: 'Automatic: after a rollout, the operator raises all feature levels to those of the new release.
-                  You then cannot roll back to a release that lacks one of them. Manual: a rollback remains possible, and
-                  the condition UpgradePending lists what is still off.'
+                description: 'Automatic: after a rollout, the operator raises all feature levels to those of the new release,
+                  and turns on what the last release could not work with. You then cannot roll back. Manual: a rollback remains
+                  possible, and the condition UpgradePending lists what is still off.'
                 default: Manual
               brokers:
                 type: object
@@ -3623,11 +3629,17 @@ spec:
                         - message: config contains a setting that the operator manages; use the corresponding field of the
                             spec instead
                           rule: 'false'
+                      automq.tls.allow.plaintext:
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: config contains a setting that the operator manages; use the corresponding field of the
+                            spec instead
+                          rule: 'false'
                       admin.listener.security.protocol:
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
-                        - message: 'admin.listener.security.protocol must be PLAINTEXT: probes and the operator use plain
-                            HTTP'
+                        - message: 'admin.listener.security.protocol is managed by the operator: the admin port has TLS if
+                            a listener has'
                           rule: self == 'PLAINTEXT'
                     maxProperties: 200
                   template:

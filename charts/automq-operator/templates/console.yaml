@@ -7,7 +7,7 @@
 {{- $selector := dict "app.kubernetes.io/name" "automq-console" "app.kubernetes.io/instance" .Release.Name }}
 {{- $labels := merge (dict "app.kubernetes.io/component" "console") $selector (include "automq-operator.labels" . | fromYaml) }}
 {{- $metadata := dict "name" $name "namespace" .Release.Namespace "labels" $labels }}
-# The console is exposed through an Ingress, so it has its own ServiceAccount, which may only list pods.
+# The console is exposed through an Ingress, so it has its own ServiceAccount, which may only list pods and Services.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{- toYaml $metadata | nindent 2 }}
@@ -16,7 +16,7 @@ metadata: {{- toYaml $metadata | nindent 2 }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {{- toYaml (dict "name" $role "namespace" $namespace "labels" $labels) | nindent 2 }}
-rules: [{apiGroups: [""], resources: [pods], verbs: [list]}]
+rules: [{apiGroups: [""], resources: [pods, services], verbs: [list]}]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

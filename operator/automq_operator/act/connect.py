@@ -4,13 +4,14 @@ from collections.abc import Callable, Mapping, Sequence
 
 from automq_operator import names
 from automq_operator.act.context import Brokers
+from automq_operator.broker_api import Address, Trust
 from automq_operator.kube import Object
-from automq_operator.observe.api.internal_secret import token_of
+from automq_operator.observe.api.internal_secret import token_of, trusted_in
 from automq_operator.observe.fields import is_ready, node_name
 from automq_operator.observe.pods import brokers as pods
 from automq_operator.world import InstanceState
 
-Connect = Callable[[Mapping[int, tuple[str, int]], str], Brokers]
+Connect = Callable[[Mapping[int, Address], str], Brokers]
 """Creates an admin API client from the brokers' addresses by node id and the admin token."""
 
 
@@ -18,12 +19,12 @@ def brokers_of(
     found: Sequence[Object], secret: Object | None, connect: Connect, nodes: Sequence[Object] | None = None
 ) -> tuple[Brokers, tuple[int, ...]]:
     """Return an admin API client for the running brokers among these pods, and their node ids in the order to try them."""
-    addresses = {}
+    addresses, trusted = {}, trusted_in(secret)
     for pod in _worth_querying(found, nodes):
         node_id, address = pods.node_id_of(pod), pod.get("status", {}).get("podIP")
         instance = pods.instance(pod, node_id, None) if node_id is not None else None
         if node_id is not None and address and instance is not None and instance.state is InstanceState.RUNNING:
-            addresses[node_id] = (str(address), names.ADMIN_PORT)
+            addresses[node_id] = Address(str(address), names.ADMIN_PORT, Trust.of(pod, trusted))
     return connect(addresses, token_of(secret)), tuple(addresses)
 
 

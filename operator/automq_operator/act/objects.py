@@ -7,21 +7,23 @@ from typing import Final
 from automq_broker.contract import pod_volume
 
 from automq_operator import kube, names
-from automq_operator.act import certificates
+from automq_operator.act import certificates, internal_certificate
 from automq_operator.act.context import StepContext
 from automq_operator.kube import KINDS, ConflictError, ForbiddenError, InvalidError, KubeApi, NotFoundError, Object
 from automq_operator.loop import StepFailedError
 from automq_operator.manifests.brokers import chosen_labels
 from automq_operator.manifests.drift import marked, outcome
 from automq_operator.manifests.manifests import internal_secret
-from automq_operator.observe.api.internal_secret import unusable_keys
+from automq_operator.observe.api.internal_secret import has_certificate, unusable_keys
 from automq_operator.observe.api.ownership import is_left_behind
 from automq_operator.observe.deletion import is_held, sets_to_stop
 from automq_operator.observe.desired_state import bases_of
 from automq_operator.observe.drift import is_unprotected, unseen_claims
+from automq_operator.observe.internal_tls import why_certificate_due
 from automq_operator.observe.listeners.retained_ports import is_former
 from automq_operator.observe.secrets.certificates import value
-from automq_operator.observe.secrets.rotation import has_previous, requests, why_due
+from automq_operator.observe.secrets.internal_certificate import has_successor
+from automq_operator.observe.secrets.rotation import has_previous, is_requested, needs_successor, requests, why_due
 from automq_operator.observe.volumes.pod_volumes import volume_id_of, wal_claim
 from automq_operator.steps import ApplyObject, DeleteObject, DeleteVolume, LetGo
 
@@ -228,15 +230,26 @@ async def _secret(name: str, context: StepContext) -> None:
         await _make_secret(context)
     elif unusable_keys(context.snapshot.secret):
         await _repair_secret(context.snapshot.secret, context)
+    elif why_certificate_due(context.snapshot, context.cluster, context.now):
+        data = _data_of(context.snapshot.secret)
+        data.pop(names.NEXT_TLS_KEY, None)
+        await certificates.write_secret(context.snapshot.secret, data | internal_certificate.restored(context), context)
+    elif needs_successor(context.snapshot, context.now):
+        successor = internal_certificate.with_successor(context.snapshot.secret, context)
+        await certificates.write_secret(context.snapshot.secret, _data_of(context.snapshot.secret) | successor, context)
     elif why_due(context.snapshot):
         await _rotate_secret(context.snapshot.secret, context)
     else:
         await certificates.keep_secret(context.snapshot.secret, context)
 
 
+def _data_of(secret: Object) -> dict[str, bytes]:
+    return {key: value(secret, key) for key in secret.get("data") or {}}
+
+
 async def _repair_secret(secret: Object, context: StepContext) -> None:
     """Restore unusable keys with the values that running brokers have, if this operator saw them; else generate new ones."""
-    data = {key: value(secret, key) for key in secret.get("data") or {}}
+    data = _data_of(secret)
     for key in unusable_keys(secret):
         data[key] = value(context.snapshot.lost_secret or {}, key) or secrets.token_urlsafe(_SECRET_BYTES).encode()
     await certificates.write_secret(secret, data, context)
@@ -244,11 +257,17 @@ async def _repair_secret(secret: Object, context: StepContext) -> None:
 
 async def _rotate_secret(secret: Object, context: StepContext) -> None:
     """Take the next step of the rotation that observe.secrets.rotation describes."""
-    data = {key: value(secret, key) for key in secret["data"]}
+    data = _data_of(secret)
     if has_previous(context.snapshot):
         del data[names.PREVIOUS_SECRET_KEY]
         data.pop(names.PREVIOUS_TOKEN_KEY, None)
+        if data.pop(names.NEXT_TLS_KEY, None):
+            data |= internal_certificate.switched(secret)
+    elif not is_requested(context.snapshot):
+        data |= internal_certificate.retired(secret)
     else:
+        if has_certificate(secret) and not has_successor(secret):
+            data |= internal_certificate.with_successor(secret, context)
         data[names.PREVIOUS_SECRET_KEY] = data[names.SECRET_KEY]
         data[names.SECRET_KEY] = secrets.token_urlsafe(_SECRET_BYTES).encode()
         requested = requests(context.snapshot)
@@ -265,6 +284,8 @@ async def _make_secret(context: StepContext) -> None:
     if context.snapshot.lost_secret is not None:
         del made["stringData"]
         made["data"] = context.snapshot.lost_secret["data"]
+    elif context.cluster.uses_internal_tls or not context.cluster.tls_stages_in_use:
+        made["stringData"] |= {key: each.decode() for key, each in internal_certificate.new(context).items()}
     try:
         await context.api.create(kube.SECRET, made)
     except ConflictError:

@@ -26,6 +26,11 @@ class KeyPair(NamedTuple):
 
 def make_authority(organization: str, now: float, days: int) -> KeyPair:
     """Create a self-signed CA."""
+    key, certificate = _authority(organization, now, days)
+    return KeyPair(_pem(key), pem(certificate).encode())
+
+
+def _authority(organization: str, now: float, days: int) -> tuple[ec.EllipticCurvePrivateKey, x509.Certificate]:
     key = ec.generate_private_key(ec.SECP256R1())
     # Two CAs of one cluster get different names, because some clients look up the issuer by name.
     stamp = datetime.fromtimestamp(now, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -38,8 +43,7 @@ def make_authority(organization: str, now: float, days: int) -> KeyPair:
     builder = _builder(name, key, now, timedelta(days=days)).issuer_name(name)
     usage = _usage(is_authority=True)
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-    certificate = builder.add_extension(usage, critical=True).sign(key, hashes.SHA256())
-    return KeyPair(_pem(key), pem(certificate).encode())
+    return key, builder.add_extension(usage, critical=True).sign(key, hashes.SHA256())
 
 
 def sign(signer: Object, common_name: str, hosts: SubjectAltNames | None, now: float, days: int) -> KeyPair:
@@ -47,7 +51,28 @@ def sign(signer: Object, common_name: str, hosts: SubjectAltNames | None, now: f
 
     SAFETY: without `hosts` the certificate is valid only for clients, so that no user can pose as a broker.
     """
-    authority, key = read_authority(signer).signing, ec.generate_private_key(ec.SECP256R1())
+    authority = read_authority(signer).signing
+    return _signed(authority, key_of(authority, signer, KEY), common_name, hosts, now=now, days=days)
+
+
+def self_contained(
+    organization: str, common_name: str, hosts: SubjectAltNames, now: float, days: int
+) -> tuple[KeyPair, bytes]:
+    """Return a key with its certificate, and the certificate of a new CA whose key is discarded after this signature."""
+    key, authority = _authority(organization, now, days)
+    return _signed(authority, key, common_name, hosts, now=now, days=days), pem(authority).encode()
+
+
+def _signed(
+    authority: x509.Certificate,
+    authority_key: ec.EllipticCurvePrivateKey,
+    common_name: str,
+    hosts: SubjectAltNames | None,
+    *,
+    now: float,
+    days: int,
+) -> KeyPair:
+    key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     issuer = authority.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     uses = [*([ExtendedKeyUsageOID.SERVER_AUTH] if hosts else []), ExtendedKeyUsageOID.CLIENT_AUTH]
@@ -62,7 +87,7 @@ def sign(signer: Object, common_name: str, hosts: SubjectAltNames | None, now: f
     if hosts is not None:
         vouched = [*map(x509.DNSName, hosts.dns), *(x509.IPAddress(ip_address(each)) for each in hosts.addresses)]
         builder = builder.add_extension(x509.SubjectAlternativeName(vouched), critical=False)
-    return KeyPair(_pem(key), pem(builder.sign(key_of(authority, signer, KEY), hashes.SHA256())).encode())
+    return KeyPair(_pem(key), pem(builder.sign(authority_key, hashes.SHA256())).encode())
 
 
 def _builder(name: x509.Name, key: ec.EllipticCurvePrivateKey, now: float, life: timedelta) -> x509.CertificateBuilder:

@@ -16,6 +16,7 @@ from automq_broker.contract import admin
 from automq_broker.contract.http_hosts import FOREIGN_HOST, is_foreign_host
 
 from automq_operator import names
+from automq_operator.broker_api import Address
 from automq_operator.gateway import index
 from automq_operator.gateway.directory import Directory
 
@@ -31,7 +32,7 @@ _TIMEOUT: Final = aiohttp.ClientTimeout(total=30, sock_connect=2)
 _BROWSER_S: Final = 60.0
 """Seconds that a browser has to send its request, and again to receive the response."""
 _BROKERS_TRIED: Final = 3
-_NO_PODS: Final = "the gateway cannot list the pods of its namespace; see the gateway's log"
+_NO_PODS: Final = "the gateway cannot list the pods or Services of its namespace; see the gateway's log"
 
 
 def application(
@@ -111,7 +112,8 @@ class _Gateway:
             return _problem(HTTPStatus.SERVICE_UNAVAILABLE, _NO_PODS)
         if name not in clusters:
             return _problem(HTTPStatus.NOT_FOUND, f"there is no cluster {name}")
-        for address in clusters[name][:_BROKERS_TRIED]:
+        hosts = clusters[name][:_BROKERS_TRIED]
+        for address in [Address(each, self._admin_port, self._directory.trust_of(name, each)) for each in hosts]:
             try:
                 return await self._send_request(address, request)
             except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError):
@@ -120,14 +122,18 @@ class _Gateway:
                 break
         return _problem(HTTPStatus.SERVICE_UNAVAILABLE, f"no broker of {name} answers")
 
-    async def _send_request(self, address: str, request: web.Request) -> web.Response:
-        host = f"[{address}]" if ":" in address else address
-        url = f"http://{host}:{self._admin_port}/console/{request.match_info['name']}"
+    async def _send_request(self, address: Address, request: web.Request) -> web.Response:
+        url = f"{address.url}/console/{request.match_info['name']}"
         headers = {name: request.headers[name] for name in _REQUEST_HEADERS if name in request.headers}
         # SAFETY: a console without authentication rejects every request that has this header.
         headers["Via"] = "1.1 automq-console"
         async with self._session.request(
-            request.method, url, headers=headers, data=await request.read(), allow_redirects=False
+            request.method,
+            url,
+            headers=headers,
+            data=await request.read(),
+            allow_redirects=False,
+            **address.tls_options,
         ) as answer:
             return web.Response(status=answer.status, body=await answer.read(), headers=_end_to_end(answer.headers))
 

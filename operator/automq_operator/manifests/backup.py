@@ -42,8 +42,11 @@ def cron_job(cluster: Cluster, backup: Backup) -> Manifest:
     if backup.target is not None:
         buckets, secrets = _buckets(cluster.spec.storage.store, backup.target.store)
         arguments, files = ["backup", *buckets, f"--keep={backup.keep}"], [token, *secrets]
-    host = f"{names.headless_service(cluster.name)}.{cluster.namespace}.svc"
-    arguments += [f"--admin=http://{host}:{names.ADMIN_PORT}", f"--token-file={names.SECRETS_DIR}/{names.TOKEN_KEY}"]
+    url = f"{'https' if cluster.is_admin_called_with_tls else 'http'}://{cluster.domain}:{names.ADMIN_PORT}"
+    arguments += [f"--admin={url}", f"--token-file={names.SECRETS_DIR}/{names.TOKEN_KEY}"]
+    if cluster.is_admin_called_with_tls:
+        arguments.append(f"--ca-file={names.INTERNAL_CA_DIR}/{names.CA_KEY}")
+        files.append(storage.SecretFile("admin-ca", token.secret, names.CA_KEY, names.INTERNAL_CA_DIR, names.CA_KEY))
     pod = _pod(cluster, names.BACKUP, backup.template, arguments, files)
     annotations = {names.REVISION: _digest(pod), names.BACKUP_TARGET: target_of(backup)}
     return {
@@ -62,6 +65,12 @@ def cron_job(cluster: Cluster, backup: Backup) -> Manifest:
             },
         },
     }
+
+
+def calls_with_tls(job: Manifest) -> bool:
+    """Whether a backup Job calls the admin port with TLS."""
+    containers = job["spec"]["template"]["spec"]["containers"]
+    return any(each.startswith("--admin=https:") for container in containers for each in container.get("args", ()))
 
 
 def restore_job(cluster: Cluster, restore: Restore) -> Manifest:

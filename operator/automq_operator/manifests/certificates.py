@@ -1,4 +1,4 @@
-"""The SANs of the brokers' certificate, the cert-manager Certificate, and the ConfigMap with the CAs that clients trust."""
+"""The SANs of the brokers' certificates, the cert-manager Certificate, and the ConfigMaps with the CAs to trust."""
 
 from dataclasses import dataclass
 from ipaddress import ip_address
@@ -31,6 +31,11 @@ def subject(cluster: Cluster) -> SubjectAltNames:
     # An IPv6 address has many spellings, and a certificate is read back in the canonical one.
     canonical = (str(ip_address(each)) for each in addresses)
     return SubjectAltNames(dns=tuple(dict.fromkeys(dns)), addresses=tuple(dict.fromkeys(canonical)))
+
+
+def internal_subject(cluster: Cluster) -> SubjectAltNames:
+    """Return the SANs of the inter-broker listener and the admin port. They never change."""
+    return SubjectAltNames(dns=(cluster.domain, f"*.{cluster.domain}"), addresses=())
 
 
 def _templates(cluster: Cluster) -> list[str]:
@@ -98,9 +103,20 @@ def authorities(cluster: Cluster) -> Manifest | None:
     """Return the ConfigMap with the CAs that clients trust; None if the cluster has no CA of its own, or none yet."""
     if not cluster.has_authority or not cluster.authorities:
         return None
+    return _published(cluster, names.authorities(cluster.name), cluster.authorities)
+
+
+def internal_authorities(cluster: Cluster) -> Manifest | None:
+    """Return the ConfigMap with the CAs of the admin port; None if it has no TLS, or no certificate yet."""
+    if not cluster.uses_internal_tls or not cluster.internal_authorities:
+        return None
+    return _published(cluster, names.internal_authorities(cluster.name), cluster.internal_authorities)
+
+
+def _published(cluster: Cluster, name: str, trusted: str) -> Manifest:
     return {
         "apiVersion": "v1",
         "kind": "ConfigMap",
-        "metadata": cluster.metadata(names.authorities(cluster.name)),
-        "data": {names.CA_KEY: cluster.authorities},
+        "metadata": cluster.metadata(name),
+        "data": {names.CA_KEY: trusted},
     }

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from automq_operator import names
 from automq_operator.manifests.storage import data_uri, further_uri
-from automq_operator.names import Pool
+from automq_operator.names import InternalTls, Pool
 from automq_operator.quantity import parse, size_bytes
 from automq_operator.spec import GROUP, KIND, VERSION, AutoMQClusterSpec, Listener, Relay
 
@@ -108,6 +108,12 @@ class Cluster:
     """Whether a pod runs a relay, as pods do until their turn in the rollout that turns it off."""
     served_ports: frozenset[str] = frozenset()
     """The names of the ports that all broker pods have. A new listener is among them only after the rollout."""
+    tls_stage: InternalTls | None = None
+    """The stage that `observe.internal_tls` chose; None to derive it from the spec."""
+    tls_stages_in_use: frozenset[InternalTls] = frozenset()
+    """The stages of the existing broker pods and their templates."""
+    internal_authorities: str = ""
+    """The CAs of the inter-broker listener and the admin port, in PEM; "" if there are none."""
     second: PoolState | None = None
     pool: Pool = Pool.FIRST
     """The pool that `spec.brokers`, `spec.wal` and `zones` describe."""
@@ -234,6 +240,21 @@ class Cluster:
         tls = self.spec.security.tls
         return tls is not None and tls.generated is not None and self.tls_secret is not None
 
+    @property
+    def internal_tls(self) -> InternalTls:
+        """Whether the pod template has TLS on the inter-broker listener and the admin port."""
+        return self.tls_stage or (InternalTls.OFF if self.tls_secret is None else InternalTls.REQUIRED)
+
+    @property
+    def uses_internal_tls(self) -> bool:
+        """Whether any broker has TLS on these ports, or is about to."""
+        return {self.internal_tls, *self.tls_stages_in_use} != {InternalTls.OFF}
+
+    @property
+    def is_admin_called_with_tls(self) -> bool:
+        """Whether callers that treat all brokers alike use TLS. If not, every broker accepts plaintext."""
+        return InternalTls.OFF not in {self.internal_tls, *self.tls_stages_in_use}
+
     def node_ids(self) -> list[int]:
         """Return the node ids of all replicas, in both pools."""
         zones = (*self.zones, *(self.second.zones if self.second else ()))
@@ -263,7 +284,7 @@ class Cluster:
     @property
     def domain(self) -> str:
         """The DNS suffix of the brokers' names inside the Kubernetes cluster."""
-        return f"{names.headless_service(self.name)}.{self.namespace}.svc"
+        return names.brokers_domain(self.name, self.namespace)
 
     def host(self, node_id: int) -> str:
         """Name of a broker inside the Kubernetes cluster."""

@@ -16,6 +16,7 @@ from automq_broker.contract.durability import WAL_SETTING, Durability
 from automq_operator import names, shutdown_timeout
 from automq_operator.manifests import relay, schema_registry
 from automq_operator.manifests.cluster import Cluster, Manifest, filled
+from automq_operator.names import InternalTls
 from automq_operator.quantity import size_bytes
 from automq_operator.spec import REPLICAS_MAX, Listener
 
@@ -84,7 +85,7 @@ def _static(cluster: Cluster) -> str:
         "listeners": ",".join(f"{name}://:{port}" for name, port in _listeners(cluster)),
         "listener.security.protocol.map": ",".join(
             (
-                f"{INTERNAL}:PLAINTEXT",
+                f"{INTERNAL}:{'PLAINTEXT' if cluster.internal_tls is InternalTls.OFF else 'SSL'}",
                 *(f"{each.name.upper()}:{protocol(each)}" for each in spec.listeners),
             )
         ),
@@ -109,7 +110,7 @@ def _static(cluster: Cluster) -> str:
         for name, value in sorted(spec.brokers.config.items())
         if name not in cluster.installation.dynamic_configs
     }
-    return "".join(f"{key}={escaped(str(value))}\n" for key, value in (given | own).items())
+    return "".join(f"{key}={escaped(str(value))}\n" for key, value in (given | own | _internal_tls(cluster)).items())
 
 
 def digest(text: str) -> str:
@@ -301,6 +302,27 @@ def _tls(cluster: Cluster) -> dict[str, object]:
             given[f"{prefix}.client.auth"] = "required"
             given[f"{prefix}.truststore.location"] = f"{names.TLS_DIR}/{names.CA_KEY}"
     return given
+
+
+def _internal_tls(cluster: Cluster) -> dict[str, object]:
+    """Return the TLS settings of the inter-broker listener and the admin port.
+
+    They override `brokers.config`, whose ssl.* settings are meant for clients. TLS 1.3 is not affected by
+    ssl.cipher.suites. Brokers of the last release accept all settings except that of OPTIONAL.
+    """
+    if cluster.internal_tls is InternalTls.OFF:
+        return {}
+    own = {
+        "keystore.location": f"{names.SECRETS_DIR}/{names.TLS_KEY}",
+        "truststore.location": f"{names.SECRETS_DIR}/{names.CA_KEY}",
+        "client.auth": "none",
+        "enabled.protocols": "TLSv1.3",
+    }
+    return {
+        "admin.listener.security.protocol": "SSL",
+        **{f"listener.name.{name}.ssl.{key}": each for name in ("internal", "admin") for key, each in own.items()},
+        **({"automq.tls.allow.plaintext": "true"} if cluster.internal_tls is InternalTls.OPTIONAL else {}),
+    }
 
 
 def protocol(listener: Listener) -> str:

@@ -23,6 +23,7 @@ class RetainedFields:
 def manifests(cluster: Cluster, existing: Mapping[str, RetainedFields] | None = None) -> list[Manifest]:
     """Return all manifests except the internal Secret, which is generated randomly, once. `existing` is keyed by name."""
     known = existing or {}
+    optional = (certificates.certificate, certificates.authorities, certificates.internal_authorities)
     found = [
         policies.service_account(cluster),
         *(each for pool in cluster.pools for each in config.config_maps(pool)),
@@ -30,7 +31,7 @@ def manifests(cluster: Cluster, existing: Mapping[str, RetainedFields] | None = 
         *routes.routes(cluster),
         *policies.network_policies(cluster),
         policies.disruption_budget(cluster),
-        *(each for each in (certificates.certificate(cluster), certificates.authorities(cluster)) if each),
+        *(each for build in optional if (each := build(cluster))),
         *([policies.pod_monitor(cluster)] if cluster.installation.has_pod_monitors else []),
     ]
     stateful_sets = [each for pool in cluster.pools for each in _stateful_sets(pool, known)]

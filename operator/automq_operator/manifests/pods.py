@@ -20,8 +20,11 @@ Changing it restarts all brokers.
 """
 _MARGIN_S: Final = 5
 """Extra grace, so that a broker exits at its own shutdown timeout before the kubelet kills it."""
-_OF_ONE_POD: Final = (names.RESTART_BROKER, names.RECOVERY)
-"""Annotations that are removed from the template: with them every broker would restart forever, or look like an adopter."""
+_OF_ONE_POD: Final = (names.RESTART_BROKER, names.RECOVERY, names.INTERNAL_TLS)
+"""Annotations that are removed from the user's template.
+
+With them every broker would restart forever, look like an adopter, or be called with the wrong protocol.
+"""
 
 
 def grace_s(cluster: Cluster) -> int:
@@ -72,6 +75,7 @@ def _template(cluster: Cluster) -> Manifest:
     noted |= {names.ACCOUNT: digest_of(account)} if account else {}
     noted |= {names.WAL_SIZE: cluster.spec.wal.size} if cluster.has_volumes else {}
     noted |= {names.DEFAULT_CONTAINER: names.CONTAINER} if cluster.relay else {}
+    noted |= {} if cluster.internal_tls is names.InternalTls.OFF else {names.INTERNAL_TLS: cluster.internal_tls.value}
     broker = _broker(cluster)
     return {
         "metadata": {
@@ -236,27 +240,28 @@ def _broker(cluster: Cluster) -> Manifest:
             *schema_registry.container_ports(cluster),
         ],
         "resources": cluster.resources,
-        **probes(),
+        **probes(uses_tls=cluster.internal_tls is not names.InternalTls.OFF),
         "terminationMessagePolicy": "FallbackToLogsOnError",
         **added,
     }
 
 
-def probes() -> Manifest:
+def probes(*, uses_tls: bool = False) -> Manifest:
     """Return a container's probes of its port `admin`.
 
     Startup and liveness probes check only the event loop, so neither a bucket outage nor a recovery kills the process.
     """
+    port = {"port": "admin"} | ({"scheme": "HTTPS"} if uses_tls else {})
     return {
-        "startupProbe": _probe("/healthz", period_s=2, failures=60),
-        "livenessProbe": _probe("/healthz", period_s=10, failures=6),
-        "readinessProbe": _probe("/readyz", period_s=3, failures=2),
+        "startupProbe": _probe({"path": "/healthz"} | port, period_s=2, failures=60),
+        "livenessProbe": _probe({"path": "/healthz"} | port, period_s=10, failures=6),
+        "readinessProbe": _probe({"path": "/readyz"} | port, period_s=3, failures=2),
     }
 
 
-def _probe(path: str, *, period_s: int, failures: int) -> dict[str, Any]:
+def _probe(request: dict[str, str], *, period_s: int, failures: int) -> dict[str, Any]:
     return {
-        "httpGet": {"path": path, "port": "admin"},
+        "httpGet": request,
         "periodSeconds": period_s,
         "timeoutSeconds": 5,
         "failureThreshold": failures,

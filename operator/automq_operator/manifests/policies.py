@@ -109,9 +109,12 @@ def _port(number: int) -> Manifest:
 
 def pod_monitor(cluster: Cluster) -> Manifest:
     """Return the PodMonitor for all brokers and their relays."""
-    endpoints = [{"port": "admin", "path": "/metrics"}]
+    brokers: Manifest = {"port": "admin", "path": "/metrics"}
+    if cluster.is_admin_called_with_tls:
+        trusted = {"configMap": {"name": names.internal_authorities(cluster.name), "key": names.CA_KEY}}
+        brokers |= {"scheme": "https", "tlsConfig": {"ca": trusted, "serverName": cluster.domain}}
     relays = [_with_own_job(cluster, names.RELAY_ADMIN_PORT_NAME, names.RELAY)] if _has_relays(cluster) else []
-    return _monitor(cluster, cluster.name, names.selector(cluster.name), [*endpoints, *relays])
+    return _monitor(cluster, cluster.name, names.selector(cluster.name), [brokers, *relays])
 
 
 def table_worker_monitor(cluster: Cluster) -> Manifest:

@@ -69,7 +69,10 @@ def _headless(cluster: Cluster) -> Manifest:
         "selector": names.selector(cluster.name),
         "ports": ports,
     }
-    return _service(cluster, names.headless_service(cluster.name), spec)
+    service = _service(cluster, names.headless_service(cluster.name), spec)
+    if cluster.uses_internal_tls and cluster.internal_authorities:
+        service["metadata"]["annotations"] = {names.INTERNAL_CA: cluster.internal_authorities}
+    return service
 
 
 def _bootstrap(cluster: Cluster) -> Manifest:

@@ -17,6 +17,8 @@ from automq_operator.manifests.cluster import BOOTSTRAP, Cluster, Installation, 
 from automq_operator.manifests.manifests import RetainedFields
 from automq_operator.manifests.pods import revision
 from automq_operator.names import Pool
+from automq_operator.observe import internal_tls
+from automq_operator.observe.api.internal_secret import trusted_in
 from automq_operator.observe.api.ownership import is_left_behind
 from automq_operator.observe.api.snapshot import Snapshot
 from automq_operator.observe.brokers.cluster_id import binding_id
@@ -165,8 +167,10 @@ def cluster_of(snapshot: Snapshot, installation: Installation, memory: Memory) -
         needed_millicores=first.needed_millicores,
         has_relay_pods=any(relay.is_in(each["spec"]) for each in snapshot.pods),
         served_ports=frozenset(common_ports(snapshot.pods)),
+        tls_stages_in_use=frozenset(internal_tls.stages_in_use(snapshot)),
+        internal_authorities=trusted_in(snapshot.secret) or trusted_in(snapshot.lost_secret),
     )
-    cluster = _configured(cluster, snapshot)
+    cluster = _configured(replace(cluster, tls_stage=internal_tls.stage(snapshot, cluster)), snapshot)
     if spec.second_pool is not None:
         second = _pool_state(snapshot, spec.of_second_pool(), memory, Pool.SECOND)
         alone = _configured(replace(cluster, second=second).pools[-1], snapshot)

@@ -7,7 +7,7 @@ from automq_operator.manifests.cluster import Cluster, Manifest
 from automq_operator.manifests.config import unknown_addresses
 from automq_operator.manifests.drift import difference, outcome
 from automq_operator.manifests.manifests import manifests
-from automq_operator.observe import backup, restore
+from automq_operator.observe import backup, internal_tls, restore
 from automq_operator.observe.api.events import missing
 from automq_operator.observe.api.internal_secret import is_owned_by, unusable_keys
 from automq_operator.observe.api.snapshot import Snapshot
@@ -95,7 +95,7 @@ def stale_objects(snapshot: Snapshot, cluster: Cluster, wanted: list[Manifest], 
         return (StaleObject(kind="AutoMQCluster", name=cluster.name, why=unclaimed),)
     live = {(each["kind"], each["metadata"]["name"]): each for each in (*snapshot.objects, *snapshot.stateful_sets)}
     found = []
-    if why := _why_internal_secret(snapshot):
+    if why := _why_internal_secret(snapshot, cluster, now):
         found.append(StaleObject(kind="Secret", name=names.internal_secret(cluster.name), why=why))
     if cluster.has_authority:
         found += stale_certificates(snapshot, cluster, now)
@@ -118,11 +118,15 @@ def _spent_blockers(snapshot: Snapshot) -> list[StaleObject]:
     return [StaleObject(kind="Pod", name=each["name"], why=why, uid=each["uid"]) for each in spent]
 
 
-def _why_internal_secret(snapshot: Snapshot) -> str:
+def _why_internal_secret(snapshot: Snapshot, cluster: Cluster, now: float) -> str:
     if snapshot.secret is None:
         return "it is missing"
     if keys := unusable_keys(snapshot.secret):
         return f"brokers cannot use its {' and '.join(keys)}"
+    if why := internal_tls.why_certificate_due(snapshot, cluster, now):
+        return why
+    if rotation.needs_successor(snapshot, now):
+        return "two thirds of its certificate's lifetime are over"
     is_owned = is_owned_by(snapshot.secret, snapshot.resource)
     return rotation.why_due(snapshot) or ("it must be kept when the resource is deleted" if is_owned else "")
 

@@ -17,7 +17,7 @@ from automq_operator.manifests import zones
 from automq_operator.manifests.cluster import Cluster
 from automq_operator.manifests.config import unknown_addresses
 from automq_operator.manifests.pods import revision
-from automq_operator.observe import pools, restore, table_worker
+from automq_operator.observe import internal_tls, pools, restore, table_worker
 from automq_operator.observe.api.autoscalers import refusal
 from automq_operator.observe.api.events import missing, refused, unprovided
 from automq_operator.observe.api.snapshot import Snapshot
@@ -123,6 +123,8 @@ def world_of(
         loads=loads,
         features_due=_features_due(metadata, cluster),
         features_off=metadata.cluster.features_off if metadata else (),
+        is_internal_tls_off=internal_tls.is_still_off(snapshot, cluster),
+        is_internal_tls_allowed=internal_tls.is_allowed(snapshot, cluster),
         configs=_in_force(metadata),
         configs_managed=managed,
         configs_wanted=tuple(configs.items()),

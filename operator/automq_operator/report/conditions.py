@@ -106,10 +106,12 @@ def _failover_ready(world: World) -> list[ConditionValue]:
 
 def _upgrade_pending(world: World) -> list[ConditionValue]:
     """Return the UpgradePending condition while something waits for the upgrade's last step."""
-    if not world.features_off or world.is_deleting:
+    off = [*world.features_off, *(["TLS between brokers and on the admin port"] if world.is_internal_tls_off else [])]
+    if not off or world.is_deleting:
         return []
-    when = "the rollout has ended" if world.features_due else "spec.featureUpgrades is Automatic"
-    return [ConditionValue("UpgradePending", True, "FeaturesOff", f"off until {when}: {', '.join(world.features_off)}")]
+    is_due = world.features_due if world.features_off else world.is_internal_tls_allowed
+    when = "the rollout has ended" if is_due else "spec.featureUpgrades is Automatic"
+    return [ConditionValue("UpgradePending", True, "FeaturesOff", f"off until {when}: {', '.join(off)}")]
 
 
 def _why_paused(world: World) -> str:

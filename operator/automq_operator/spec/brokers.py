@@ -13,7 +13,7 @@ _SET_BY_OPERATOR: Final = (
     "s3.data.buckets", "s3.wal.path", "s3.wal.capacity", "s3.wal.iops", "s3.wal.bandwidth", "automq.data.dir",
     "automq.accept.wal.loss", "automq.relay.listeners", "automq.relay.port", "automq.relay.admin.listener",
     "automq.wal.durability", "automq.schema.registry.enable", "automq.schema.registry.port",
-    "automq.schema.registry.listener",
+    "automq.schema.registry.listener", "automq.tls.allow.plaintext",
 )  # fmt: skip
 
 
@@ -36,7 +36,7 @@ _CONFIG_SCHEMA: Final = {
         ),
         "admin.listener.security.protocol": _setting_with_rule(
             "self == 'PLAINTEXT'",
-            "admin.listener.security.protocol must be PLAINTEXT: probes and the operator use plain HTTP",
+            "admin.listener.security.protocol is managed by the operator: the admin port has TLS if a listener has",
         ),
     },
 }

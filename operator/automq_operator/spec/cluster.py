@@ -38,8 +38,8 @@ class AutoMQClusterSpec(Part):
     image_pull_policy: Literal["Always", "IfNotPresent", "Never"] = "IfNotPresent"
     """Image pull policy, as in a pod spec. The default image, automq/broker without a registry, always uses Never."""
     feature_upgrades: Literal["Manual", "Automatic"] = "Manual"
-    """Automatic: after a rollout, the operator raises all feature levels to those of the new release. You then cannot
-    roll back to a release that lacks one of them.
+    """Automatic: after a rollout, the operator raises all feature levels to those of the new release, and turns on
+    what the last release could not work with. You then cannot roll back.
 
     Manual: a rollback remains possible, and the condition UpgradePending lists what is still off.
     """

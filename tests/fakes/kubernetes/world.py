@@ -1,12 +1,13 @@
 """An AutoMQCluster on an in-memory Kubernetes: API server, controllers, fake brokers that follow their pods, and operators.
 
-`harmed` collects safety violations: a takeover of a live broker's volume, or a pod or volume taken from one.
+`harmed` collects safety violations: a takeover of a live broker's volume, or a pod or volume taken from one, or
+brokers with and without TLS between them.
 """
 
 import asyncio
 import atexit
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import takewhile
@@ -29,6 +30,7 @@ from automq_broker.settings.listeners import parse_addresses
 from automq_broker.settings.live import LiveConfigs
 from automq_operator import kube, names
 from automq_operator.broker_api import (
+    Address,
     BrokerMetrics,
     Metadata,
     NoAnswerError,
@@ -63,6 +65,7 @@ _CAPABILITIES = (
     admin.TOPIC_TRASH,
     admin.POLICIES,
     admin.SCHEMA_REGISTRY,
+    admin.OPTIONAL_TLS,
 )
 _LOOP = asyncio.new_event_loop()
 """A shared event loop. Tests run tens of thousands of single reconciles, and a loop for each adds a tenth to their time."""
@@ -164,6 +167,8 @@ class KubeWorld:
     """Images whose brokers are ready although their WAL bucket denies them."""
     old_images: set[str] = field(default_factory=set)
     """Images of release 0.1.0."""
+    previous_images: set[str] = field(default_factory=set)
+    """Images of the last release, which lacks automq.tls.allow.plaintext."""
     refusals: list[str] = field(default_factory=list)
     """Last lines of brokers that did not start."""
     waited_for: list[int] = field(default_factory=list)
@@ -285,7 +290,13 @@ class KubeWorld:
     def _now(self, ahead_s: float = 0.0) -> float:
         return self.api.now + ahead_s
 
-    def _connect(self, addresses: Iterable[int], token: str) -> "Brokers":
+    def _connect(self, addresses: Mapping[int, Address], token: str) -> "Brokers":
+        for node_id, address in addresses.items():
+            # A watch that lags may show the pod before this one, at another address.
+            pod = self.pod(node_id)
+            is_same = pod is not None and pod["status"].get("podIP") == address.host
+            if is_same and self.protocols_of(pod) == {"PLAINTEXT" if address.trust else "SSL"}:
+                self.harmed.append(f"a call of broker {node_id} with the wrong protocol")
         return Brokers(self, tuple(addresses))
 
     def run(self, reconciler: Reconciler, turns: int, *, seconds: float = 2.0) -> None:
@@ -351,6 +362,18 @@ class KubeWorld:
         maps = (self.api.objects.get(("ConfigMap", "shop", name), {}) for name in config.mounted(pod["spec"]))
         return "".join(each.get("data", {}).get(key, "") for each in maps)
 
+    def protocols_of(self, pod: Object) -> set[str]:
+        """Return what a broker's or an adopter's settings accept between brokers; nothing if its ConfigMap is gone."""
+        if not (text := self._file(pod, names.COMMON_KEY)):
+            return set()
+        if "INTERNAL:SSL" not in text:
+            return {"PLAINTEXT"}
+        return {"SSL", "PLAINTEXT"} if "automq.tls.allow.plaintext=true" in text else {"SSL"}
+
+    def is_previous(self, pod: Object) -> bool:
+        """Whether the pod runs the last release."""
+        return pod["spec"]["containers"][0]["image"] in self.previous_images
+
     def is_old(self, pod: Object) -> bool:
         """Whether the pod runs a release that is too old for the operator."""
         return pod["spec"]["containers"][0]["image"] in self.old_images
@@ -370,7 +393,9 @@ class KubeWorld:
         is_empty = self.is_bucket_empty or self.is_elsewhere(pod)
         if self.is_elsewhere(pod) and reported in ("", "stray"):
             return ""
-        if reported and is_empty:
+        if self.is_previous(pod) and "automq.tls.allow.plaintext" in text:
+            refusal = "automq.tls.allow.plaintext=true is not a setting"
+        elif reported and is_empty:
             refusal = f"automq.cluster.id is {reported}, but the bucket prefix holds no cluster: wrong bucket or prefix"
         elif reported and reported != self.clusters[-1]:
             refusal = f"the bucket prefix belongs to cluster {self.clusters[-1]}, this broker to cluster {reported}"
@@ -403,6 +428,10 @@ class KubeWorld:
         for adopter in self.adopters():
             if "running" in _state(adopter) and not self.controllers.hangs(adopter):
                 self._drain(adopter)
+        alive = [each for node_id, each in running.items() if self.lives(node_id)]
+        spoken = [self.protocols_of(each) for each in (*alive, *self.adopters()) if "running" in _state(each)]
+        if {"SSL"} in spoken and {"PLAINTEXT"} in spoken:
+            self.harmed.append("brokers that cannot talk to each other")
         self._spread()
 
     def registered(self, node_id: int) -> Node:
@@ -540,10 +569,15 @@ class Brokers:
             features_available=self.world.features_available,
             features_off=tuple(self.world.features_available),
             restored_from=None if is_elsewhere else self.world.restored_from,
-            capabilities=() if self.world.is_old(self.world.pod(node_id)) else _CAPABILITIES,
+            capabilities=self._capabilities(self.world.pod(node_id)),
             durability=self._durability(),
         )
         return Metadata(cluster, tuple(_as_answer(each, broker) for each, broker in sorted(brokers.items())))
+
+    def _capabilities(self, pod: Object) -> tuple[str, ...]:
+        if self.world.is_old(pod):
+            return ()
+        return _CAPABILITIES[:-1] if self.world.is_previous(pod) else _CAPABILITIES
 
     def _durability(self) -> admin.ClusterDurability:
         world = self.world

@@ -36,7 +36,7 @@ automountServiceAccountToken: false
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: orders-config-7847dd14
+  name: orders-config-bc89660c
   namespace: shop
   labels:
     app.kubernetes.io/name: automq
@@ -52,7 +52,7 @@ metadata:
 data:
   common: 'listeners=INTERNAL://:9091,PLAIN://:9092,SECURE://:9093
 
-    listener.security.protocol.map=INTERNAL:PLAINTEXT,PLAIN:SASL_PLAINTEXT,SECURE:SASL_SSL
+    listener.security.protocol.map=INTERNAL:SSL,PLAIN:SASL_PLAINTEXT,SECURE:SASL_SSL
 
     inter.broker.listener.name=INTERNAL
 
@@ -87,11 +87,29 @@ data:
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 
     super.users=User:admin;User:CN=ops,O=Example
+
+    admin.listener.security.protocol=SSL
+
+    listener.name.internal.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.internal.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.internal.ssl.client.auth=none
+
+    listener.name.internal.ssl.enabled.protocols=TLSv1.3
+
+    listener.name.admin.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.admin.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.admin.ssl.client.auth=none
+
+    listener.name.admin.ssl.enabled.protocols=TLSv1.3
 
     '
   0.properties: 'listeners=INTERNAL://:9091,PLAIN://:9092,SECURE://:9093
 
-    listener.security.protocol.map=INTERNAL:PLAINTEXT,PLAIN:SASL_PLAINTEXT,SECURE:SASL_SSL
+    listener.security.protocol.map=INTERNAL:SSL,PLAIN:SASL_PLAINTEXT,SECURE:SASL_SSL
 
     inter.broker.listener.name=INTERNAL
 
@@ -126,6 +144,24 @@ data:
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 
     super.users=User:admin;User:CN=ops,O=Example
+
+    admin.listener.security.protocol=SSL
+
+    listener.name.internal.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.internal.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.internal.ssl.client.auth=none
+
+    listener.name.internal.ssl.enabled.protocols=TLSv1.3
+
+    listener.name.admin.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.admin.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.admin.ssl.client.auth=none
+
+    listener.name.admin.ssl.enabled.protocols=TLSv1.3
 
     node.id=0
 
@@ -134,7 +170,7 @@ data:
     '
   1.properties: 'listeners=INTERNAL://:9091,PLAIN://:9092,SECURE://:9093
 
-    listener.security.protocol.map=INTERNAL:PLAINTEXT,PLAIN:SASL_PLAINTEXT,SECURE:SASL_SSL
+    listener.security.protocol.map=INTERNAL:SSL,PLAIN:SASL_PLAINTEXT,SECURE:SASL_SSL
 
     inter.broker.listener.name=INTERNAL
 
@@ -169,6 +205,24 @@ data:
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 
     super.users=User:admin;User:CN=ops,O=Example
+
+    admin.listener.security.protocol=SSL
+
+    listener.name.internal.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.internal.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.internal.ssl.client.auth=none
+
+    listener.name.internal.ssl.enabled.protocols=TLSv1.3
+
+    listener.name.admin.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.admin.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.admin.ssl.client.auth=none
+
+    listener.name.admin.ssl.enabled.protocols=TLSv1.3
 
     node.id=1
 
@@ -177,7 +231,7 @@ data:
     '
   2.properties: 'listeners=INTERNAL://:9091,PLAIN://:9092,SECURE://:9093
 
-    listener.security.protocol.map=INTERNAL:PLAINTEXT,PLAIN:SASL_PLAINTEXT,SECURE:SASL_SSL
+    listener.security.protocol.map=INTERNAL:SSL,PLAIN:SASL_PLAINTEXT,SECURE:SASL_SSL
 
     inter.broker.listener.name=INTERNAL
 
@@ -212,6 +266,24 @@ data:
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 
     super.users=User:admin;User:CN=ops,O=Example
+
+    admin.listener.security.protocol=SSL
+
+    listener.name.internal.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.internal.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.internal.ssl.client.auth=none
+
+    listener.name.internal.ssl.enabled.protocols=TLSv1.3
+
+    listener.name.admin.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.admin.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.admin.ssl.client.auth=none
+
+    listener.name.admin.ssl.enabled.protocols=TLSv1.3
 
     node.id=2
 
@@ -426,6 +498,13 @@ spec:
   podMetricsEndpoints:
   - port: admin
     path: /metrics
+    scheme: https
+    tlsConfig:
+      ca:
+        configMap:
+          name: orders.internal-ca
+          key: ca.crt
+      serverName: orders-brokers.shop.svc
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -470,7 +549,8 @@ spec:
         app.kubernetes.io/component: broker
       annotations:
         automq.io/wal-size: 10Gi
-        automq.io/revision: c45b2ca958
+        automq.io/internal-tls: required
+        automq.io/revision: 6da81512e2
     spec:
       serviceAccountName: orders-broker
       automountServiceAccountToken: false
@@ -538,6 +618,7 @@ spec:
           httpGet:
             path: /healthz
             port: admin
+            scheme: HTTPS
           periodSeconds: 2
           timeoutSeconds: 5
           failureThreshold: 60
@@ -545,6 +626,7 @@ spec:
           httpGet:
             path: /healthz
             port: admin
+            scheme: HTTPS
           periodSeconds: 10
           timeoutSeconds: 5
           failureThreshold: 6
@@ -552,6 +634,7 @@ spec:
           httpGet:
             path: /readyz
             port: admin
+            scheme: HTTPS
           periodSeconds: 3
           timeoutSeconds: 5
           failureThreshold: 2
@@ -575,7 +658,7 @@ spec:
       volumes:
       - name: automq-config
         configMap:
-          name: orders-config-7847dd14
+          name: orders-config-bc89660c
       - name: automq-secrets
         secret:
           secretName: orders-internal
@@ -625,7 +708,7 @@ metadata:
     blockOwnerDeletion: true
   annotations:
     automq.io/recovery: '{"attempt": 1, "beside": 1000, "brokerEpoch": 7, "grantedEpoch": 9, "nodeId": 1, "volume": "5d0b3f5e-0000-4000-8000-000000000001"}'
-    automq.io/revision: c45b2ca958
+    automq.io/revision: 6da81512e2
     karpenter.sh/do-not-disrupt: 'true'
     cluster-autoscaler.kubernetes.io/safe-to-evict: 'false'
 spec:
@@ -715,7 +798,7 @@ spec:
   volumes:
   - name: automq-config
     configMap:
-      name: orders-config-7847dd14
+      name: orders-config-bc89660c
   - name: automq-secrets
     secret:
       secretName: orders-internal

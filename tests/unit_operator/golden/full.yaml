@@ -38,7 +38,7 @@ automountServiceAccountToken: false
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: orders-config-0fc1317a
+  name: orders-config-2b6521b0
   namespace: shop
   labels:
     app.kubernetes.io/name: automq
@@ -54,7 +54,7 @@ metadata:
 data:
   common: 'listeners=INTERNAL://:9091,PLAIN://:9092,OUTER://:9094
 
-    listener.security.protocol.map=INTERNAL:PLAINTEXT,PLAIN:PLAINTEXT,OUTER:SSL
+    listener.security.protocol.map=INTERNAL:SSL,PLAIN:PLAINTEXT,OUTER:SSL
 
     inter.broker.listener.name=INTERNAL
 
@@ -87,11 +87,29 @@ data:
     listener.name.outer.ssl.truststore.location=/etc/automq/tls/ca.crt
 
     num.partitions=12
+
+    admin.listener.security.protocol=SSL
+
+    listener.name.internal.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.internal.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.internal.ssl.client.auth=none
+
+    listener.name.internal.ssl.enabled.protocols=TLSv1.3
+
+    listener.name.admin.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.admin.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.admin.ssl.client.auth=none
+
+    listener.name.admin.ssl.enabled.protocols=TLSv1.3
 
     '
   0.properties: 'listeners=INTERNAL://:9091,PLAIN://:9092,OUTER://:9094
 
-    listener.security.protocol.map=INTERNAL:PLAINTEXT,PLAIN:PLAINTEXT,OUTER:SSL
+    listener.security.protocol.map=INTERNAL:SSL,PLAIN:PLAINTEXT,OUTER:SSL
 
     inter.broker.listener.name=INTERNAL
 
@@ -124,6 +142,24 @@ data:
     listener.name.outer.ssl.truststore.location=/etc/automq/tls/ca.crt
 
     num.partitions=12
+
+    admin.listener.security.protocol=SSL
+
+    listener.name.internal.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.internal.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.internal.ssl.client.auth=none
+
+    listener.name.internal.ssl.enabled.protocols=TLSv1.3
+
+    listener.name.admin.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.admin.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.admin.ssl.client.auth=none
+
+    listener.name.admin.ssl.enabled.protocols=TLSv1.3
 
     node.id=0
 
@@ -134,7 +170,7 @@ data:
     '
   1.properties: 'listeners=INTERNAL://:9091,PLAIN://:9092,OUTER://:9094
 
-    listener.security.protocol.map=INTERNAL:PLAINTEXT,PLAIN:PLAINTEXT,OUTER:SSL
+    listener.security.protocol.map=INTERNAL:SSL,PLAIN:PLAINTEXT,OUTER:SSL
 
     inter.broker.listener.name=INTERNAL
 
@@ -167,6 +203,24 @@ data:
     listener.name.outer.ssl.truststore.location=/etc/automq/tls/ca.crt
 
     num.partitions=12
+
+    admin.listener.security.protocol=SSL
+
+    listener.name.internal.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.internal.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.internal.ssl.client.auth=none
+
+    listener.name.internal.ssl.enabled.protocols=TLSv1.3
+
+    listener.name.admin.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.admin.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.admin.ssl.client.auth=none
+
+    listener.name.admin.ssl.enabled.protocols=TLSv1.3
 
     node.id=1
 
@@ -177,7 +231,7 @@ data:
     '
   2.properties: 'listeners=INTERNAL://:9091,PLAIN://:9092,OUTER://:9094
 
-    listener.security.protocol.map=INTERNAL:PLAINTEXT,PLAIN:PLAINTEXT,OUTER:SSL
+    listener.security.protocol.map=INTERNAL:SSL,PLAIN:PLAINTEXT,OUTER:SSL
 
     inter.broker.listener.name=INTERNAL
 
@@ -210,6 +264,24 @@ data:
     listener.name.outer.ssl.truststore.location=/etc/automq/tls/ca.crt
 
     num.partitions=12
+
+    admin.listener.security.protocol=SSL
+
+    listener.name.internal.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.internal.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.internal.ssl.client.auth=none
+
+    listener.name.internal.ssl.enabled.protocols=TLSv1.3
+
+    listener.name.admin.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.admin.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.admin.ssl.client.auth=none
+
+    listener.name.admin.ssl.enabled.protocols=TLSv1.3
 
     node.id=2
 
@@ -220,7 +292,7 @@ data:
     '
   1000.properties: 'listeners=INTERNAL://:9091,PLAIN://:9092,OUTER://:9094
 
-    listener.security.protocol.map=INTERNAL:PLAINTEXT,PLAIN:PLAINTEXT,OUTER:SSL
+    listener.security.protocol.map=INTERNAL:SSL,PLAIN:PLAINTEXT,OUTER:SSL
 
     inter.broker.listener.name=INTERNAL
 
@@ -253,6 +325,24 @@ data:
     listener.name.outer.ssl.truststore.location=/etc/automq/tls/ca.crt
 
     num.partitions=12
+
+    admin.listener.security.protocol=SSL
+
+    listener.name.internal.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.internal.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.internal.ssl.client.auth=none
+
+    listener.name.internal.ssl.enabled.protocols=TLSv1.3
+
+    listener.name.admin.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.admin.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.admin.ssl.client.auth=none
+
+    listener.name.admin.ssl.enabled.protocols=TLSv1.3
 
     node.id=1000
 
@@ -263,7 +353,7 @@ data:
     '
   1001.properties: 'listeners=INTERNAL://:9091,PLAIN://:9092,OUTER://:9094
 
-    listener.security.protocol.map=INTERNAL:PLAINTEXT,PLAIN:PLAINTEXT,OUTER:SSL
+    listener.security.protocol.map=INTERNAL:SSL,PLAIN:PLAINTEXT,OUTER:SSL
 
     inter.broker.listener.name=INTERNAL
 
@@ -296,6 +386,24 @@ data:
     listener.name.outer.ssl.truststore.location=/etc/automq/tls/ca.crt
 
     num.partitions=12
+
+    admin.listener.security.protocol=SSL
+
+    listener.name.internal.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.internal.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.internal.ssl.client.auth=none
+
+    listener.name.internal.ssl.enabled.protocols=TLSv1.3
+
+    listener.name.admin.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.admin.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.admin.ssl.client.auth=none
+
+    listener.name.admin.ssl.enabled.protocols=TLSv1.3
 
     node.id=1001
 
@@ -745,6 +853,13 @@ spec:
   podMetricsEndpoints:
   - port: admin
     path: /metrics
+    scheme: https
+    tlsConfig:
+      ca:
+        configMap:
+          name: orders.internal-ca
+          key: ca.crt
+      serverName: orders-brokers.shop.svc
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -795,7 +910,8 @@ spec:
         example.com/note: x
         automq.io/account: 8cd7c334
         automq.io/wal-size: 20Gi
-        automq.io/revision: 781b3eded0
+        automq.io/internal-tls: required
+        automq.io/revision: 0fc2316fb5
     spec:
       serviceAccountName: orders-broker
       automountServiceAccountToken: false
@@ -875,6 +991,7 @@ spec:
           httpGet:
             path: /healthz
             port: admin
+            scheme: HTTPS
           periodSeconds: 2
           timeoutSeconds: 5
           failureThreshold: 60
@@ -882,6 +999,7 @@ spec:
           httpGet:
             path: /healthz
             port: admin
+            scheme: HTTPS
           periodSeconds: 10
           timeoutSeconds: 5
           failureThreshold: 6
@@ -889,6 +1007,7 @@ spec:
           httpGet:
             path: /readyz
             port: admin
+            scheme: HTTPS
           periodSeconds: 3
           timeoutSeconds: 5
           failureThreshold: 2
@@ -917,7 +1036,7 @@ spec:
       volumes:
       - name: automq-config
         configMap:
-          name: orders-config-0fc1317a
+          name: orders-config-2b6521b0
       - name: automq-secrets
         secret:
           secretName: orders-internal
@@ -1007,7 +1126,8 @@ spec:
         example.com/note: x
         automq.io/account: 8cd7c334
         automq.io/wal-size: 20Gi
-        automq.io/revision: 781b3eded0
+        automq.io/internal-tls: required
+        automq.io/revision: 0fc2316fb5
     spec:
       serviceAccountName: orders-broker
       automountServiceAccountToken: false
@@ -1087,6 +1207,7 @@ spec:
           httpGet:
             path: /healthz
             port: admin
+            scheme: HTTPS
           periodSeconds: 2
           timeoutSeconds: 5
           failureThreshold: 60
@@ -1094,6 +1215,7 @@ spec:
           httpGet:
             path: /healthz
             port: admin
+            scheme: HTTPS
           periodSeconds: 10
           timeoutSeconds: 5
           failureThreshold: 6
@@ -1101,6 +1223,7 @@ spec:
           httpGet:
             path: /readyz
             port: admin
+            scheme: HTTPS
           periodSeconds: 3
           timeoutSeconds: 5
           failureThreshold: 2
@@ -1129,7 +1252,7 @@ spec:
       volumes:
       - name: automq-config
         configMap:
-          name: orders-config-0fc1317a
+          name: orders-config-2b6521b0
       - name: automq-secrets
         secret:
           secretName: orders-internal
@@ -1191,7 +1314,7 @@ metadata:
   annotations:
     example.com/note: x
     automq.io/recovery: '{"attempt": 1, "beside": 1000, "brokerEpoch": 7, "grantedEpoch": 9, "nodeId": 1001, "volume": "5d0b3f5e-0000-4000-8000-000000000001"}'
-    automq.io/revision: 781b3eded0
+    automq.io/revision: 0fc2316fb5
     karpenter.sh/do-not-disrupt: 'true'
     cluster-autoscaler.kubernetes.io/safe-to-evict: 'false'
 spec:
@@ -1298,7 +1421,7 @@ spec:
   volumes:
   - name: automq-config
     configMap:
-      name: orders-config-0fc1317a
+      name: orders-config-2b6521b0
   - name: automq-secrets
     secret:
       secretName: orders-internal

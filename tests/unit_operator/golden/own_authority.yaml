@@ -36,7 +36,7 @@ automountServiceAccountToken: false
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: orders-config-067ab4ff
+  name: orders-config-63bf3c77
   namespace: shop
   labels:
     app.kubernetes.io/name: automq
@@ -52,7 +52,7 @@ metadata:
 data:
   common: 'listeners=INTERNAL://:9091,PLAIN://:9092,OUTER://:9094
 
-    listener.security.protocol.map=INTERNAL:PLAINTEXT,PLAIN:PLAINTEXT,OUTER:SSL
+    listener.security.protocol.map=INTERNAL:SSL,PLAIN:PLAINTEXT,OUTER:SSL
 
     inter.broker.listener.name=INTERNAL
 
@@ -83,6 +83,24 @@ data:
     listener.name.outer.ssl.client.auth=required
 
     listener.name.outer.ssl.truststore.location=/etc/automq/tls/ca.crt
+
+    admin.listener.security.protocol=SSL
+
+    listener.name.internal.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.internal.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.internal.ssl.client.auth=none
+
+    listener.name.internal.ssl.enabled.protocols=TLSv1.3
+
+    listener.name.admin.ssl.keystore.location=/etc/automq/secrets/tls-combined.pem
+
+    listener.name.admin.ssl.truststore.location=/etc/automq/secrets/ca.crt
+
+    listener.name.admin.ssl.client.auth=none
+
+    listener.name.admin.ssl.enabled.protocols=TLSv1.3
 
     '
 ---
@@ -414,6 +432,13 @@ spec:
   podMetricsEndpoints:
   - port: admin
     path: /metrics
+    scheme: https
+    tlsConfig:
+      ca:
+        configMap:
+          name: orders.internal-ca
+          key: ca.crt
+      serverName: orders-brokers.shop.svc
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -458,7 +483,8 @@ spec:
         app.kubernetes.io/component: broker
       annotations:
         automq.io/wal-size: 10Gi
-        automq.io/revision: 15c65bcaed
+        automq.io/internal-tls: required
+        automq.io/revision: 037e6344cb
     spec:
       serviceAccountName: orders-broker
       automountServiceAccountToken: false
@@ -526,6 +552,7 @@ spec:
           httpGet:
             path: /healthz
             port: admin
+            scheme: HTTPS
           periodSeconds: 2
           timeoutSeconds: 5
           failureThreshold: 60
@@ -533,6 +560,7 @@ spec:
           httpGet:
             path: /healthz
             port: admin
+            scheme: HTTPS
           periodSeconds: 10
           timeoutSeconds: 5
           failureThreshold: 6
@@ -540,6 +568,7 @@ spec:
           httpGet:
             path: /readyz
             port: admin
+            scheme: HTTPS
           periodSeconds: 3
           timeoutSeconds: 5
           failureThreshold: 2
@@ -563,7 +592,7 @@ spec:
       volumes:
       - name: automq-config
         configMap:
-          name: orders-config-067ab4ff
+          name: orders-config-63bf3c77
       - name: automq-secrets
         secret:
           secretName: orders-internal
@@ -613,7 +642,7 @@ metadata:
     blockOwnerDeletion: true
   annotations:
     automq.io/recovery: '{"attempt": 1, "beside": 1000, "brokerEpoch": 7, "grantedEpoch": 9, "nodeId": 1, "volume": "5d0b3f5e-0000-4000-8000-000000000001"}'
-    automq.io/revision: 15c65bcaed
+    automq.io/revision: 037e6344cb
     karpenter.sh/do-not-disrupt: 'true'
     cluster-autoscaler.kubernetes.io/safe-to-evict: 'false'
 spec:
@@ -703,7 +732,7 @@ spec:
   volumes:
   - name: automq-config
     configMap:
-      name: orders-config-067ab4ff
+      name: orders-config-63bf3c77
   - name: automq-secrets
     secret:
       secretName: orders-internal

@@ -1,4 +1,4 @@
-"""Reads the Secret that holds the inter-broker secret and the admin token. Users may have edited it."""
+"""Reads the Secret that holds the inter-broker secret and certificate, and the admin token. Users may have edited it."""
 
 import base64
 import re
@@ -25,6 +25,16 @@ def unusable_keys(secret: Object) -> list[str]:
         names.TOKEN_KEY: bool(_token(secret, names.TOKEN_KEY)),
     }
     return [key for key in is_usable if not is_usable[key]]
+
+
+def has_certificate(secret: Object | None) -> bool:
+    """Whether the Secret has a certificate for the inter-broker listener and the admin port, usable or not."""
+    return all(_stripped(secret or {}, key) for key in (names.TLS_KEY, names.CA_KEY))
+
+
+def trusted_in(secret: Object | None) -> str:
+    """Return the CAs of the inter-broker listener and the admin port in PEM; "" if there are none."""
+    return _stripped(secret or {}, names.CA_KEY).decode(errors="replace") + "\n" if has_certificate(secret) else ""
 
 
 def is_owned_by(secret: Object, resource: Object) -> bool:

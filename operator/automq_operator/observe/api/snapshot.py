@@ -14,7 +14,7 @@ from automq_operator.observe.api.autoscalers import target_of
 from automq_operator.observe.api.bucket_location import Location, buckets_of, used_locations, wanted_locations
 from automq_operator.observe.api.check_cache import CheckCache
 from automq_operator.observe.api.events import WarningEvents, explained, may_explain, newest
-from automq_operator.observe.api.internal_secret import unusable_keys
+from automq_operator.observe.api.internal_secret import has_certificate, unusable_keys
 from automq_operator.observe.api.ownership import is_foreign, mark
 from automq_operator.observe.fields import condition, is_job_finished, is_rolled_out
 from automq_operator.observe.nodes.client_zones import WantedZoneMap
@@ -85,6 +85,8 @@ class Snapshot:
     """Whether a broker has reported that partitions are placed by durability."""
     old_broker_pods: tuple[str, ...] = ()
     """The names of the pods whose broker is too old for this operator."""
+    supports_optional_tls: bool = False
+    """Whether the brokers can begin to change to or from TLS between them (observe.internal_tls)."""
     zone_map: WantedZoneMap = field(default_factory=WantedZoneMap)
     authority: Object | None = None
     """The Secret of the cluster's own CA. `certificate` is the Secret of the certificate that this CA signed."""
@@ -248,7 +250,8 @@ class SharedCaches:
         if seen is not None and self.clock() - seen[0] < SECRET_MAX_AGE_S:
             return seen[1]
         found = await _get(self._api, namespace, names.internal_secret(cluster))
-        if found is not None and not unusable_keys(found):
+        has_lost_certificate = has_certificate(self.last_secret(namespace, cluster)) and not has_certificate(found)
+        if found is not None and not unusable_keys(found) and not has_lost_certificate:
             self._secrets[namespace, cluster] = (self.clock(), found)
         return found
 

@@ -81,14 +81,14 @@ def read_authority(secret: Object) -> Authority:
     return Authority(
         signing=_able_to_sign(secret, names.CA_KEY, KEY),
         successor=_able_to_sign(secret, NEXT, NEXT_KEY) if value(secret, NEXT) else None,
-        former=_certificates(secret, FORMER, 0),
+        former=certificates_in(secret, FORMER, 0),
         rotation=value(secret, names.ROTATION_KEY).decode(errors="replace"),
     )
 
 
 def _able_to_sign(secret: Object, name: str, key_name: str) -> x509.Certificate:
     """Return a CA certificate after checking its key. SAFETY: every client rejects what is signed with a different key."""
-    certificate, *others = _certificates(secret, name, 1)
+    certificate, *others = certificates_in(secret, name, 1)
     if others:
         raise BadSecretError(f"{name} holds more than one certificate")
     if not any(isinstance(each.value, x509.SubjectKeyIdentifier) for each in certificate.extensions):
@@ -193,7 +193,7 @@ def _why_certificate(snapshot: Snapshot, about: SubjectAltNames, now: float) -> 
     if secret is None:
         return "it is missing"
     try:
-        own = _certificates(secret, names.TLS_KEY, 1)[0]
+        own = certificates_in(secret, names.TLS_KEY, 1)[0]
         key_of(own, secret, names.TLS_KEY)
     except BadSecretError as error:
         return f"it cannot be used: {error}"
@@ -206,7 +206,7 @@ def _why_certificate(snapshot: Snapshot, about: SubjectAltNames, now: float) -> 
 
 def why_renewed(certificate: x509.Certificate, authority: Authority, now: float) -> str:
     """Return why a broker or user certificate must be replaced, or ""."""
-    if key_id(authority.signing) != _signer(certificate):
+    if key_id(authority.signing) != signer_id(certificate):
         return "another CA signs now"
     is_old = passed(certificate, datetime.fromtimestamp(now, UTC)) >= _RENEWED_AT
     return "two thirds of its lifetime are over" if is_old else ""
@@ -225,7 +225,7 @@ def names_of(certificate: x509.Certificate) -> tuple[frozenset[str], frozenset[s
 def names_in(secret: Object | None) -> set[str]:
     """Return the SANs of the brokers' certificate in this Secret; empty if it is unreadable."""
     try:
-        dns, addresses = names_of(_certificates(secret or {}, names.TLS_KEY, 1)[0])
+        dns, addresses = names_of(certificates_in(secret or {}, names.TLS_KEY, 1)[0])
     except BadSecretError:
         return set()
     return {*dns, *addresses}
@@ -236,7 +236,8 @@ def key_id(authority: x509.Certificate) -> bytes:
     return authority.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
 
 
-def _signer(certificate: x509.Certificate) -> bytes | None:
+def signer_id(certificate: x509.Certificate) -> bytes | None:
+    """Return the key identifier of the certificate's CA; None if it has none."""
     try:
         found = certificate.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier)
     except x509.ExtensionNotFound:
@@ -257,7 +258,8 @@ def value(secret: Object, key: str) -> bytes:
         raise BadSecretError(f"{key}: {error}") from error
 
 
-def _certificates(secret: Object, key: str, least: int) -> tuple[x509.Certificate, ...]:
+def certificates_in(secret: Object, key: str, least: int) -> tuple[x509.Certificate, ...]:
+    """Parse the certificates under a Secret's key. Raises BadSecretError, also if there are fewer than `least`."""
     text = value(secret, key)
     try:
         found = tuple(x509.load_pem_x509_certificates(text)) if text else ()

@@ -24,8 +24,7 @@ from automq_operator.kube import ConflictError, KubeApi, KubeError, NotFoundErro
 from automq_operator.loop import StepFailedError
 from automq_operator.manifests.cluster import Cluster, Installation
 from automq_operator.names import Pool
-from automq_operator.observe import backup, desired_state, restore
-from automq_operator.observe.api.internal_secret import is_owned_by
+from automq_operator.observe import backup, desired_state, internal_tls, restore
 from automq_operator.observe.api.snapshot import SharedCaches, Snapshot, pods_left, take_snapshot
 from automq_operator.observe.brokers import cluster_id
 from automq_operator.observe.brokers.logins import LoginChecks
@@ -228,13 +227,16 @@ class KubernetesPlatform:
         )
         snapshot = self._with_zone_map(snapshot, cluster)
         snapshot = replace(snapshot, is_durability_enabled=is_durability_enabled(self._metadata))
-        if cluster.second is None and "secondPool" in snapshot.resource["spec"]:
+        supports = internal_tls.supports_optional_tls(snapshot, cluster, answers)
+        snapshot = replace(snapshot, supports_optional_tls=supports)
+        lacks_pool = cluster.second is None and "secondPool" in snapshot.resource["spec"]
+        if lacks_pool or internal_tls.stage(snapshot, cluster) is not cluster.internal_tls:
             cluster = desired_state.cluster_of(snapshot, installation, memory)
         if left_out := unflushed(snapshot, cluster, self._metadata):
             snapshot = replace(snapshot, unflushed=left_out)
             cluster = desired_state.cluster_of(snapshot, installation, memory)
-        if self._metadata is None or (snapshot.secret and is_owned_by(snapshot.secret, snapshot.resource)):
-            # The admin token may have changed, or a step is about to change the Secret.
+        if self._metadata is None:
+            # The admin token or the CA may have changed.
             self._shared.expire_secret(self._namespace, self._name)
         snapshot = await self._with_secrets_accepted(snapshot, brokers, answering)
         snapshot = await self._with_stranded(snapshot, cluster, brokers, answering)
@@ -246,11 +248,14 @@ class KubernetesPlatform:
         snapshot = replace(snapshot, restore=restore.observe(snapshot, cluster, self._metadata))
         wanted = wanted_objects(snapshot, cluster)
         snapshot = self._with_admitted(snapshot, wanted)
+        stale = stale_objects(snapshot, cluster, wanted, self._now())
+        if any((each.kind, each.name) == ("Secret", names.internal_secret(self._name)) for each in stale):
+            self._shared.expire_secret(self._namespace, self._name)  # a step is about to change it
         world = world_of(
             snapshot,
             cluster,
             memory=memory,
-            stale=stale_objects(snapshot, cluster, wanted, self._now()),
+            stale=stale,
             metadata=self._metadata,
             loads=await self._loads(snapshot, cluster, brokers, _without_silent(answering, answers, self._metadata)),
             waited=self._waiting.ages(snapshot.pods, self._now(), self._shared.clock(), lacking(snapshot, cluster)),

@@ -8,12 +8,20 @@ healthy broker would look silent. A poll that times out only starts a reconcile.
 """
 
 import asyncio
-from collections.abc import Mapping
 
 import aiohttp
 from automq_broker.contract import admin
 
-from automq_operator.broker_api import BODY_BYTES_MAX, QUERY_S, A, BrokerApi, NoAnswerError, parse_answer
+from automq_operator.broker_api import (
+    BODY_BYTES_MAX,
+    QUERY_S,
+    A,
+    Address,
+    Addresses,
+    BrokerApi,
+    NoAnswerError,
+    parse_answer,
+)
 
 
 def open_session() -> aiohttp.ClientSession:
@@ -30,21 +38,21 @@ def open_session() -> aiohttp.ClientSession:
 class PollingBrokerApi(BrokerApi):
     """A client for one cluster's admin API whose `read` runs on the event loop and reuses its connection."""
 
-    def __init__(self, session: aiohttp.ClientSession, addresses: Mapping[int, tuple[str, int]], token: str) -> None:
+    def __init__(self, session: aiohttp.ClientSession, addresses: Addresses, token: str) -> None:
         super().__init__(addresses, token)
         self._session = session
 
     async def read(self, node_id: int, call: admin.Call, model: type[A], **query: str | int) -> A:
         """See BrokerApi."""
-        host, port = self._addresses[node_id]
-        url = f"http://{f'[{host}]' if ':' in host else host}:{port}{call.path}"
+        address = Address(*self._addresses[node_id])
+        url = address.url + call.path
         headers = {"Authorization": f"Bearer {self.token}"}
         body = b""
         try:
             async with (
                 asyncio.timeout(QUERY_S),
                 self._session.request(
-                    call.method, url, params=query, headers=headers, allow_redirects=False
+                    call.method, url, params=query, headers=headers, allow_redirects=False, **address.tls_options
                 ) as response,
             ):
                 while more := await response.content.read(BODY_BYTES_MAX - len(body)):
