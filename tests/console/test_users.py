@@ -210,7 +210,7 @@ def test_a_user_that_the_operator_manages_has_a_warning(page: Page, secured: Sec
     expect(rows(page, "Quotas").filter(has_text="192.0.2.7")).to_contain_text("5/s")
     assert quotas_of(root, {"ip": "192.0.2.7"}) == {"connection_creation_rate": 5}
 
-    page.route("**/api/cluster", lambda call: call.fulfill(status=400, json={}))  # as from an older broker
+    page.route("**/api/cluster", lambda call: call.fulfill(status=400, json={}))
     page.reload()
     press(page, "Set quotas")
     name.fill("anyone")

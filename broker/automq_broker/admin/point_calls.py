@@ -152,7 +152,7 @@ class PointCalls:
         return PointDeleted(is_changed=is_known)
 
     async def _is_known(self, number: int) -> bool:
-        """Whether a point exists. If not, the controller may run a release that cannot read the commands."""
+        """Whether a point exists in the latest metadata."""
         await self._metadata.submit(CATCH_UP)
         return POINTS.get(self._metadata.state, number) is not None
 

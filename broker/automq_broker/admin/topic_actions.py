@@ -15,7 +15,6 @@ from automq_broker.admin.trash_calls import TrashRequest, change_trash
 from automq_broker.concurrency.many_tasks import run_each
 from automq_broker.concurrency.time_slicer import Priority
 from automq_broker.contract import admin
-from automq_broker.contract.admin.links import LINKED_PREFIX
 from automq_broker.contract.admin.refusals import LINKED, POLICY_VIOLATION, Refusal
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.handlers.common.schema_validation import check_registry_is_on
@@ -108,7 +107,7 @@ class TopicActions:
             work.append((each.topic_id, change))
         found = await run_each((_outcome(topic_id, change) for topic_id, change in work), Priority.URGENT)
         refusals |= {topic_id: refusal for topic_id, refusal in found if refusal is not None}
-        texts = {topic_id: _text_for_older_operators(refusal) for topic_id, refusal in refusals.items()}
+        texts = {topic_id: refusal.message for topic_id, refusal in refusals.items()}
         return admin.TopicsChanged(refused=texts, refusals=refusals)
 
     async def change_trash(self, request: TrashRequest) -> admin.Answer:
@@ -208,10 +207,6 @@ async def _outcome(topic_id: UUID, change: Callable[[], Awaitable[None]]) -> tup
     except Refused as refused:
         return topic_id, Refusal(code=LINKED if isinstance(refused, _LinkedTopic) else "", message=str(refused))
     return topic_id, None
-
-
-def _text_for_older_operators(refusal: Refusal) -> str:
-    return LINKED_PREFIX + refusal.message if refusal.code == LINKED else refusal.message
 
 
 def _note(event: str, **what: object) -> None:

@@ -83,7 +83,7 @@ def _rates(answers: Iterable[DescribeUsageResponse], direction: Direction) -> ad
     rates: defaultdict[str, float] = defaultdict(float)
     for response in answers:
         per_s = 1000 / response.window_ms
-        if not response.routes:  # the broker has no rack, or runs an earlier release
+        if not response.routes:  # the broker has no rack
             size = response.bytes_in if direction is Direction.PRODUCE else response.bytes_out
             rates[Route.UNKNOWN_ZONE] += size * per_s
         for row in response.routes:

@@ -46,10 +46,7 @@ from automq_broker.wire.schema import Message
 _STOP_GRACE_S = 1.0
 
 _HEARTBEAT_S_MAX = 4.5
-"""Half the default session timeout.
-
-Applies while a controller has not reported its own: a new one, or one of an earlier release.
-"""
+"""Half the default session timeout. It applies until a new controller has reported its own."""
 
 _NEVER_LOWER = (
     "backlog",

@@ -60,8 +60,7 @@ class Node(NamedTuple):
     unnamed_in: float = 0.0
     unnamed_out: float = 0.0
     excluded: str = ""
-    unnamed_batches: float | None = 0.0
-    """None for a broker of a release that does not count batches."""
+    unnamed_batches: float = 0.0
     pool: str = ""
     """Partitions move only between brokers of one pool."""
 
@@ -163,12 +162,6 @@ def _plan_pool(nodes: Sequence[Node], partitions: Sequence[Partition], rules: Ru
     refusals = [Refusal(f"broker {node.node_id}", node.excluded, node.excluded) for node in nodes if node.excluded]
     refusals += _staying(partitions)
     eligible = [node for node in nodes if not node.excluded]
-    uncounted = [node.node_id for node in eligible if node.unnamed_batches is None]
-    if uncounted and any(aim.goal is Goal.BATCHES for aim in rules.aims):
-        # Such a broker would look idle and receive the partitions of all others.
-        rules = replace(rules, aims=tuple(aim for aim in rules.aims if aim.goal is not Goal.BATCHES))
-        reason = f"broker {min(uncounted)} runs a release that does not report batches"
-        refusals.append(Refusal(Goal.BATCHES, "not reported", reason))
     board = _ClusterModel(eligible, partitions, rules)
     if len(board.nodes) < 2:
         reason = f"balancing needs two eligible brokers, and the cluster has {len(board.nodes)}"
@@ -220,7 +213,7 @@ class _ClusterModel:
         self.nodes = {node.node_id: node for node in sorted(nodes)}
         self.rules = rules
         self._loads: dict[Goal, dict[int, float]] = {
-            Goal.BATCHES: {node_id: node.unnamed_batches or 0.0 for node_id, node in self.nodes.items()},
+            Goal.BATCHES: {node_id: node.unnamed_batches for node_id, node in self.nodes.items()},
             Goal.NETWORK_IN: {node_id: node.unnamed_in for node_id, node in self.nodes.items()},
             Goal.NETWORK_OUT: {node_id: node.unnamed_out for node_id, node in self.nodes.items()},
             Goal.LEADERS: dict.fromkeys(self.nodes, 0.0),

@@ -25,8 +25,7 @@ class NodeRates:
     batches_in: float
     unnamed_in: float
     unnamed_out: float
-    unnamed_batches: float | None
-    """None for a broker of a release that does not count batches."""
+    unnamed_batches: float
     last: Load
 
 
@@ -76,15 +75,16 @@ class Rates:
         named_in, named_out = map(sum, zip(*heard.named, strict=True))
         total_in = sum(load.bytes_in for _, load in heard.reports)
         total_out = sum(load.bytes_out for _, load in heard.reports)
+        unnamed_batches = sum(max(0, load.batches_in - sum(load.stream_batches.values())) for _, load in heard.reports)
         return NodeRates(
             heard_at=heard.reports[-1][0],
             window_s=seconds,
             bytes_in=total_in / seconds if seconds else 0.0,
             bytes_out=total_out / seconds if seconds else 0.0,
-            batches_in=sum(load.batches_in or 0 for _, load in heard.reports) / seconds if seconds else 0.0,
+            batches_in=sum(load.batches_in for _, load in heard.reports) / seconds if seconds else 0.0,
             unnamed_in=max(0, total_in - named_in) / seconds if seconds else 0.0,
             unnamed_out=max(0, total_out - named_out) / seconds if seconds else 0.0,
-            unnamed_batches=_unnamed_batches(heard),
+            unnamed_batches=unnamed_batches / seconds if seconds else 0.0,
             last=heard.reports[-1][1],
         )
 
@@ -123,13 +123,3 @@ class Rates:
 
 def _seconds(heard: _Reports) -> float:
     return sum(load.interval_ms for _, load in heard.reports) / 1000
-
-
-def _unnamed_batches(heard: _Reports) -> float | None:
-    unnamed = 0
-    for _, load in heard.reports:
-        if load.batches_in is None:
-            return None
-        unnamed += max(0, load.batches_in - sum(load.stream_batches.values()))
-    seconds = _seconds(heard)
-    return unnamed / seconds if seconds else 0.0

@@ -35,8 +35,8 @@ class Load:
     bytes_in: int = 0
     bytes_out: int = 0
     streams: dict[int, tuple[int, int]] = field(default_factory=dict)
-    batches_in: int | None = None
-    """Batches that were produced to all streams; None from a release that does not count them."""
+    batches_in: int = 0
+    """Batches that were produced to all streams."""
     stream_batches: dict[int, int] = field(default_factory=dict)
     """Batches that were produced to each of `streams`."""
     wal_used_bytes: int = 0

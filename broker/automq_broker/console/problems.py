@@ -50,7 +50,7 @@ def problems(cluster: Cluster, brokers: Sequence[Broker], loads: Mapping[int, Js
     ]
     if cluster.controller.node_id is None:
         found.append(("AutoMQNoController", "No controller is active"))
-    if unserved := cluster.partitions - (cluster.partitions_served or 0):
+    if unserved := cluster.partitions - cluster.partitions_served:
         found.append(("AutoMQMovesStuck", f"No leader for {unserved} of {cluster.partitions} partitions"))
     return [Problem(summary, ADVICE[runbook], runbook) for runbook, summary in found]
 

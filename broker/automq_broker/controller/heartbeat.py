@@ -37,15 +37,9 @@ async def heartbeats(
         request = _request(node_id, broker_epoch, await take_load())
         while (response := await _heard(metadata, request)) is None:
             await asyncio.sleep(_AGAIN_S * rng.uniform(0.5, 1.0))
-        await asyncio.sleep(_interval_s(metadata.config.heartbeat_s, response.session_ms) * rng.uniform(0.9, 1.0))
-
-
-def _interval_s(own_s: float, session_ms: int) -> float:
-    """Return an interval that fits the controller's session timeout, which a rollout changes last.
-
-    Earlier releases send none.
-    """
-    return min(own_s, session_ms / 1000 / 2) if session_ms > 0 else own_s
+        # The interval must fit the controller's session timeout, which a rollout changes last.
+        interval_s = min(metadata.config.heartbeat_s, response.session_ms / 1000 / 2)
+        await asyncio.sleep(interval_s * rng.uniform(0.9, 1.0))
 
 
 async def _heard(metadata: MetadataNode, request: NodeHeartbeatRequest) -> NodeHeartbeatResponse | None:
@@ -72,7 +66,7 @@ def _request(node_id: NodeId, broker_epoch: BrokerEpoch, load: Load) -> NodeHear
         interval_ms=load.interval_ms,
         bytes_in=load.bytes_in,
         bytes_out=load.bytes_out,
-        batches_in=-1 if load.batches_in is None else load.batches_in,
+        batches_in=load.batches_in,
         partitions=[
             PartitionLoad(
                 stream_id=stream_id,

@@ -76,7 +76,7 @@ class RelayWatcher:
 
     @property
     def findings(self) -> Findings:
-        """What the own relay has last reported. A relay that is down, or of an earlier release, has found nothing."""
+        """What the own relay has last reported. A relay that is down has found nothing."""
         own = self._subscriptions.get(self._node_id)
         return _NO_FINDINGS if own is None else own.findings
 

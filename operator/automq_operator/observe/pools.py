@@ -88,7 +88,7 @@ def _why_needed(world: World, node_ids: set[int]) -> str:
 
 def is_durability_enabled(metadata: Metadata | None) -> bool:
     """Whether the brokers place partitions by durability."""
-    return metadata is not None and metadata.cluster.durability is not None and metadata.cluster.durability.is_enabled
+    return metadata is not None and metadata.cluster.durability.is_enabled
 
 
 def _uses_durability(snapshot: Snapshot, cluster: Cluster) -> bool:
@@ -101,7 +101,7 @@ def dynamic_configs(cluster: Cluster, metadata: Metadata | None) -> dict[str, st
 
     A refused config would keep all others from being set.
     """
-    in_force = (metadata.cluster.configs if metadata else None) or {}
+    in_force = metadata.cluster.configs if metadata else {}
     early = _premature(cluster, metadata)
     wanted = {name: value for name, value in config.dynamic(cluster).items() if name not in early}
     return wanted | {name: in_force[name] for name in early if name in in_force}

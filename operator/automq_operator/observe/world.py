@@ -319,9 +319,7 @@ def _durability(metadata: Metadata | None) -> Durability | None:
 
 
 def _in_force(metadata: Metadata | None) -> tuple[tuple[str, str], ...] | None:
-    if metadata is None or metadata.cluster.configs is None:
-        return None
-    return tuple(sorted(metadata.cluster.configs.items()))
+    return None if metadata is None else tuple(sorted(metadata.cluster.configs.items()))
 
 
 def _unseen(snapshot: Snapshot, cluster: Cluster) -> tuple[str, ...]:

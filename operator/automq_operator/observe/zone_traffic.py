@@ -13,7 +13,7 @@ def zone_map_config(snapshot: Snapshot, metadata: Metadata | None, managed: tupl
         return {}
     text = snapshot.zone_map.text
     if text is None:
-        text = (metadata.cluster.configs or {}).get(ZONE_MAP_CONFIG) if ZONE_MAP_CONFIG in managed else None
+        text = metadata.cluster.configs.get(ZONE_MAP_CONFIG) if ZONE_MAP_CONFIG in managed else None
     return {ZONE_MAP_CONFIG: text} if text else {}
 
 

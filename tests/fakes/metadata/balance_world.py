@@ -34,8 +34,6 @@ class Owner:
     decisions: DecisionLog
     wal_used_bytes: int = 0
     lacks_bucket: bool = False
-    counts_batches: bool = True
-    """False for a broker of a release whose heartbeats have no batches."""
     told_at: float = 0.0
     tasks: list["asyncio.Task[None]"] = field(default_factory=list)
 
@@ -137,8 +135,8 @@ class BalanceWorld:
             bytes_in=sum(moved[0] for moved in streams.values()),
             bytes_out=sum(moved[1] for moved in streams.values()),
             streams=streams,
-            batches_in=sum(batches.values()) if owner.counts_batches else None,
-            stream_batches=batches if owner.counts_batches else {},
+            batches_in=sum(batches.values()),
+            stream_batches=batches,
             wal_used_bytes=owner.wal_used_bytes,
             lacks_bucket=owner.lacks_bucket,
             wal_capacity_bytes=WAL_BYTES,

@@ -1,4 +1,4 @@
-"""Programs decide by a refusal's code. They read its text only if an older broker sends no code."""
+"""Programs decide by a refusal's code."""
 
 import json
 from dataclasses import replace

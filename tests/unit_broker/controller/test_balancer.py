@@ -246,12 +246,12 @@ def test_a_reassignment_that_is_committed_while_the_balancer_plans_stays():
     run_virtual(scenario())
 
 
-async def with_small_batches_at_one_broker(*, is_other_old: bool) -> tuple[BalanceWorld, list[int]]:
+async def with_small_batches_at_one_broker() -> tuple[BalanceWorld, list[int]]:
     """Two brokers with equal bytes and partitions; the streams of the first one, which receive 5,000 batches/s each."""
     rules = replace(RULES, aims=(GoalThresholds(goal=Goal.BATCHES, floor=2000, deviation=0.2), *RULES.aims))
     world = BalanceWorld(config=BalancerConfig(is_enabled=True, rules=rules))
     await world.add(0)
-    (await world.add(1)).counts_batches = not is_other_old
+    await world.add(1)
     small, large = await world.topic("small", [0.5] * 10, 0), await world.topic("large", [0.5] * 10, 1)
     world.batch_rates = dict.fromkeys(small, 5000.0) | dict.fromkeys(large, 10.0)
     return world, small
@@ -260,7 +260,7 @@ async def with_small_batches_at_one_broker(*, is_other_old: bool) -> tuple[Balan
 @pytest.mark.thorough
 def test_small_batches_are_spread_although_bytes_are_even_and_bytes_end_even_too():
     async def scenario():
-        world, small = await with_small_batches_at_one_broker(is_other_old=False)
+        world, small = await with_small_batches_at_one_broker()
         await asyncio.sleep(300)
         assert [world.owner_of(each) for each in small].count(1) == 5
         assert world.is_even()
@@ -270,16 +270,5 @@ def test_small_batches_are_spread_although_bytes_are_even_and_bytes_end_even_too
         moved = world.opens.copy()
         await asyncio.sleep(900)
         assert world.opens == moved
-
-    run_virtual(scenario())
-
-
-@pytest.mark.thorough
-def test_a_broker_that_reports_no_batches_is_not_taken_for_idle():
-    async def scenario():
-        world, _ = await with_small_batches_at_one_broker(is_other_old=True)
-        await asyncio.sleep(300)
-        assert not world.opens
-        assert ("batches", "broker 1 runs a release that does not report batches") in world.reasons(0)
 
     run_virtual(scenario())

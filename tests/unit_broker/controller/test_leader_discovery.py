@@ -88,10 +88,10 @@ def test_an_unknown_successor_is_discovered_through_a_known_broker():
     run_virtual(scenario())
 
 
-def test_with_peers_of_an_earlier_release_the_controller_is_found_in_the_bucket(monkeypatch):
+def test_if_no_peer_names_it_the_controller_is_found_in_the_bucket(monkeypatch):
     serve = cluster_world._serve
 
-    async def as_before(node, request):
+    async def without_endpoint(node, request):
         response = await serve(node, request)
         if hasattr(response, "controller_endpoint"):
             response.controller_endpoint = ""
@@ -106,7 +106,7 @@ def test_with_peers_of_an_earlier_release_the_controller_is_found_in_the_bucket(
         first.bucket.faults.outage = False
         await works_with_the_others(world, first, within_s=10)
 
-    monkeypatch.setattr(cluster_world, "_serve", as_before)
+    monkeypatch.setattr(cluster_world, "_serve", without_endpoint)
     run_virtual(scenario())
 
 

@@ -115,15 +115,10 @@ def _upgrade(cluster: admin.Cluster) -> list[str]:
     return [f"Upgrade     off until `automq cluster finish-upgrade`: {', '.join(cluster.features_off)}"]
 
 
-def _durability(found: admin.ClusterDurability | None) -> list[str]:
+def _durability(found: admin.ClusterDurability) -> list[str]:
     """Return a line about durability, if any topic is to be regional."""
-    if found is None or not (
-        found.is_regional_needed
-        or any(
-            each is Durability.REGIONAL
-            for each in (found.default, *(topic.wanted for topic in found.internal.values()))
-        )
-    ):
+    wanted = {found.default, *(topic.wanted for topic in found.internal.values())}
+    if not found.is_regional_needed and Durability.REGIONAL not in wanted:
         return []
     only_zonal = f"; internal topics that are only zonal: {', '.join(found.only_zonal)}" if found.only_zonal else ""
     return [f"Durability  {found.default} by default{only_zonal}"]

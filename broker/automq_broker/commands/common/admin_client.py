@@ -87,7 +87,7 @@ class AdminClient:
         except (ValueError, ValidationError) as error:
             raise Refused(f"{call.path}: HTTP {status} with a response that cannot be parsed") from error
         advice = f": {self._token_advice()}" if status == HTTPStatus.UNAUTHORIZED else ""
-        raise ErrorResponse(problem.detail + advice, problem.code or "")
+        raise ErrorResponse(problem.detail + advice, problem.code)
 
     def page(self, path: str) -> str:
         """Return the text of an admin page outside /v1, such as /metrics."""

@@ -177,8 +177,6 @@ def verify(client: LinkClient, name: str, topics: tuple[str, ...], quick: bool, 
             request = question(api.VerifyLinkRequest, link=name, topics=topics, full=not quick, after=after)
             parts.append(client.send_request(admin.VERIFY_LINK, api.LinkVerified, request))
             bar.advance(parts[-1].size_bytes)
-            if "skipped_offsets" not in parts[-1].model_fields_set:
-                raise Refused("the brokers' release cannot check that a copy is complete: upgrade all brokers first")
     total = api.LinkVerified(
         partitions=sum(each.partitions for each in parts),
         batches=sum(each.batches for each in parts),

@@ -170,7 +170,7 @@ def read_trash(cluster: Cluster, admin: Any, name: str = "") -> Trash:
 
 
 def trash_or_none(cluster: Cluster, admin: Any) -> Trash | None:
-    """Return the trash, or None if it cannot be read, as in Apache Kafka and in older releases."""
+    """Return the trash, or None if it cannot be read, as in Apache Kafka."""
     try:
         return read_trash(cluster, admin)
     except Refused:
@@ -235,7 +235,7 @@ def _act(cluster: Cluster, admin: Any, name: str, action: str, value: str) -> No
 def _refuse_without_trash(error: Any) -> None:
     """Raise Refused if a broker took the trash's resource for a topic with an invalid name."""
     if error is not None and error.args[0].code() == library().KafkaError.TOPIC_EXCEPTION:
-        raise Refused("the broker has no trash: it is of an older release, or is not an AutoMQ broker")
+        raise Refused("the broker has no trash: it is not an AutoMQ broker")
 
 
 def _print_topics(topics: Sequence[TrashedTopic]) -> None:

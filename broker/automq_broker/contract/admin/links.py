@@ -19,9 +19,6 @@ PATTERNS_MAX: Final = 100
 LOGIN_FILES_MISSING: Final = "LoginFilesMissing"
 """The `code` of a problem with the reason SourceLoginFailed, if the broker does not have the login's files."""
 
-LINKED_PREFIX: Final = "Linked: "
-"""The beginning of a text in `TopicsChanged.refused` that is due to a link. Operators up to 0.3.0 read it."""
-
 FOLLOWING, PAUSED, DRAINING, FAILING_OVER, DEMOTING, PROMOTED, FAILED = TOPIC_STATES = (
     "following",
     "paused",
@@ -107,10 +104,10 @@ class LinkProblem(Answer):
     subject: str = Field(description="The topic, group or principal concerned. Empty for the whole link.")
     reason: str = Field(description="A fixed word in CamelCase, such as SourceUnreachable or Diverged.")
     message: str = Field(description="What is wrong and what to do.")
-    code: str | None = Field(
-        default=None,
+    code: str = Field(
+        default="",
         description=f"A fixed word that narrows the reason down, or empty. {LOGIN_FILES_MISSING}: the broker's login "
-        "directory has no files for the login. Older brokers send none.",
+        "directory has no files for the login.",
     )
 
 
@@ -276,7 +273,7 @@ class LinkVerified(Answer):
     size_bytes: int = Field(description="Size of those batches.")
     skipped_batches: int = Field(description="Batches that were not compared, because compaction changed one side.")
     skipped_offsets: dict[str, int] = Field(
-        default={}, description=f"Offsets that were not compared, by reason: {', '.join(SKIP_REASONS)}."
+        description=f"Offsets that were not compared, by reason: {', '.join(SKIP_REASONS)}."
     )
     dropped_topics: tuple[str, ...] = Field(
         default=(), description="Topics that were not compared, because their copies were dropped or deleted."
@@ -359,7 +356,6 @@ __all__ = [
     "FOLLOWED",
     "FOLLOWING",
     "GROUP_STATES",
-    "LINKED_PREFIX",
     "LINKS_MAX",
     "LINK_NAME_PATTERN",
     "LOGIN_NAME_PATTERN",

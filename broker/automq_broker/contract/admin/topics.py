@@ -26,7 +26,7 @@ class Topic(Answer):
     is_internal: bool
     configs: dict[str, str] = Field(description="Configs set on the topic. All others use the broker defaults.")
     link: str = Field(default="", description="The link that copies this topic. Empty once the topic is promoted.")
-    durability: TopicDurability | None = Field(default=None, description="Null from older brokers.")
+    durability: TopicDurability
     is_held: bool = Field(
         default=False, description="Whether retention and compaction are paused, because the topic was restored."
     )
@@ -87,9 +87,7 @@ class TopicsChanged(Answer):
     """
 
     refused: dict[UUID, str] = Field(description="The reason for each rejected change, by topic id.")
-    refusals: dict[UUID, Refusal] | None = Field(
-        default=None, description="The same reasons with their codes. Null from older brokers."
-    )
+    refusals: dict[UUID, Refusal] = Field(description="The same reasons with their codes.")
 
 
 __all__ = ["NewTopic", "Topic", "TopicChange", "Topics", "TopicsChanged", "TopicsRequest"]

@@ -71,10 +71,10 @@ class Problem(Answer):
     title: str
     status: int
     detail: str
-    code: str | None = Field(
-        default=None,
+    code: str = Field(
+        default="",
         description="A fixed word that narrows the status down, or empty: LinkTokenNeeded, NameTaken, "
-        "NotInTrash, ReadOnly, TooManyPoints, UnknownBroker, UnknownLink or UnknownPoint. Older brokers send none.",
+        "NotInTrash, ReadOnly, TooManyPoints, UnknownBroker, UnknownLink or UnknownPoint.",
     )
 
 

@@ -93,6 +93,7 @@ class ServiceAccountLogin(Answer):
 class Cluster(Answer):
     """A summary of the Kafka cluster: its id, its controller, and its broker, topic and partition counts."""
 
+    # Here and in `Broker`, fields have defaults so that the operator can recognise a broker that is too old for it.
     cluster_id: str
     answered_by: int = Field(description="The responding broker, which used its own copy of the metadata.")
     controller: Controller
@@ -104,22 +105,15 @@ class Cluster(Answer):
     topics: int
     partitions: int
     partitions_open: int
-    partitions_served: int | None = Field(
-        default=None,
-        description="Number of partitions with a leader, that is, open on an ACTIVE broker. Null from older brokers.",
-    )
+    partitions_served: int = Field(default=0, description="Number of partitions that are open on an ACTIVE broker.")
     partitions_moving: int
     recoveries: int = Field(description="Number of brokers whose WAL is being recovered.")
-    is_takeover_stuck: bool | None = Field(
-        default=None,
-        description=(
-            "Whether the responding broker runs a takeover that has failed, or has not progressed for two minutes. "
-            "Null from older brokers."
-        ),
+    is_takeover_stuck: bool = Field(
+        default=False,
+        description="Whether the responding broker runs a takeover that has failed, or has not progressed for two minutes.",
     )
     service_account_login: ServiceAccountLogin | None = Field(
-        default=None,
-        description="That of the responding broker. Null if no listener accepts such tokens, and from older brokers.",
+        default=None, description="That of the responding broker. Null if no listener accepts such tokens."
     )
     features_off: tuple[str, ...] = Field(
         default=(), description="The protections and functions that are off until `features_available` are raised."
@@ -127,20 +121,16 @@ class Cluster(Answer):
     features_available: dict[str, int] = Field(
         default_factory=dict, description="Feature levels that this broker supports above the finalized ones."
     )
-    configs: dict[str, str] | None = Field(
-        default=None, description="Cluster-wide dynamic configs. Null from older brokers."
-    )
+    configs: dict[str, str] = Field(default_factory=dict, description="Cluster-wide dynamic configs.")
     managed_configs: tuple[str, ...] | None = Field(
         default=None, description="Those that the operator has set. Null from older brokers."
     )
-    capabilities: tuple[str, ...] = Field(
-        default=(),
-        description=(
-            "What the responding broker's release has and earlier ones lack: relay, zone-map, failover-readiness, "
-            "durability."
-        ),
+    capabilities: tuple[str, ...] = Field(default=(), description="Optional parts of the release, such as relay.")
+    durability: ClusterDurability = Field(
+        default_factory=lambda: ClusterDurability(
+            is_enabled=False, default=Durability.ZONAL, internal={}, only_zonal=()
+        )
     )
-    durability: ClusterDurability | None = Field(default=None, description="Null from older brokers.")
     restored_from: RestoredFrom | None = Field(default=None, description="Null unless `automq restore` created it.")
     holds: tuple[str, ...] | None = Field(default=None, description="Of a restore or rescue. Null from older brokers.")
 
@@ -171,23 +161,15 @@ class Broker(Answer):
     volume_handle: str
     is_clean: bool = Field(description="Whether all records in its WAL are in the bucket.")
     is_cordoned: bool = Field(description="Whether it is being drained and gets no new partitions.")
-    cordoned_by: str | None = Field(
-        default=None,
-        description="The program that drains it. Empty for a manual drain or none. Null from older brokers.",
-    )
+    cordoned_by: str = Field(default="", description="The program that drains it. Empty for a manual drain or none.")
     partitions_assigned: int = Field(description="Number of partitions assigned to it.")
     partitions_open: int = Field(description="Number of partitions open on it. At 0, nothing depends on its WAL.")
     internal_partitions: dict[str, int] = Field(
-        default_factory=dict,
-        description="Number of partitions of each internal topic that it coordinates. Empty from older brokers.",
+        default_factory=dict, description="Number of partitions of each internal topic that it coordinates."
     )
-    is_wal_in_bucket: bool | None = Field(
-        default=None, description="Whether its WAL is in a bucket instead of on a disk. Null from older brokers."
-    )
-    wal_kind: WalKind | None = Field(default=None, description="Where its WAL is. Null from older brokers.")
-    durability: Durability | None = Field(
-        default=None, description="Regional if its WAL survives the loss of a zone. Null from older brokers."
-    )
+    is_wal_in_bucket: bool = Field(default=False, description="Whether its WAL is in a bucket instead of on a disk.")
+    wal_kind: WalKind = Field(default=WalKind.DISK, description="Where its WAL is.")
+    durability: Durability = Field(default=Durability.ZONAL, description="Regional if its WAL survives a zone's loss.")
     rescue: UUID | None = Field(default=None, description="Key of the recovery in progress.")
     load: Load | None = Field(default=None, description="Its load. Null unless the controller responds.")
 

@@ -281,7 +281,7 @@ def load_of(request: NodeHeartbeatRequest) -> Load:
         bytes_in=request.bytes_in,
         bytes_out=request.bytes_out,
         streams={each.stream_id: (each.bytes_in, each.bytes_out) for each in request.partitions},
-        batches_in=request.batches_in if request.batches_in >= 0 else None,
+        batches_in=request.batches_in,
         stream_batches={each.stream_id: each.batches_in for each in request.partitions if each.batches_in},
         wal_used_bytes=request.wal_used_bytes,
         wal_capacity_bytes=request.wal_capacity_bytes,

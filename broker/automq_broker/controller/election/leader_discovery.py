@@ -117,8 +117,7 @@ class LeaderDiscovery:
             reported = await self._link.call_other(endpoint, request, self._config.grace_s)
         except (PeerUnavailable, PeerDenied):
             return None
-        # An earlier release reports no endpoint. The winner of an election learns of its win from the bucket's
-        # response.
+        # The winner of an election learns of its win from the bucket's response.
         if not reported.controller_endpoint or reported.controller_id == self._identity.node_id:
             return None
         if reported.controller_epoch <= self._link.epoch:

@@ -48,6 +48,6 @@ async def bump_leader_epochs(
 
 
 async def _open(metadata: Metadata, command: OpenStream) -> None:
-    """Submit an OpenStream, ignoring a refusal for a deleted topic or by an older controller: a takeover must not wait."""
+    """Submit an OpenStream, and ignore a refusal, such as that for a deleted topic: a takeover must not wait."""
     with contextlib.suppress(NotMine, ClientFault):
         await metadata.submit(command)

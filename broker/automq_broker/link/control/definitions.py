@@ -97,7 +97,7 @@ async def connected(context: Context, link: Link) -> AsyncIterator[tuple[Source,
     except (SourceError, TimeoutError) as error:
         found = source_problem(error)
         message = f"the source {link.bootstrap} cannot be used: {found.message}"
-        raise LinkRefused(found.reason, message, code=found.code or "") from error
+        raise LinkRefused(found.reason, message, code=found.code) from error
     finally:
         source.close()
 

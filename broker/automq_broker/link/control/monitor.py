@@ -85,7 +85,7 @@ def progress_of(lags: Sequence[TopicLag]) -> LinkProgress:
 
 
 def _is_stalled(progress: PartitionProgress) -> bool:
-    """Whether a partition's copy has stopped. Leaders of earlier releases report no `stalled_seconds`."""
+    """Whether a partition's copy has stopped. If its error is no failed fetch, such as a waiting seal, its lag counts."""
     is_idle = bool(progress.error) and not progress.offsets_per_second and not progress.stalled_seconds
     return (progress.lag_seconds if is_idle else progress.stalled_seconds) > _STALLED_S
 

@@ -72,7 +72,7 @@ class GroupStatus:
     state: str
     detail: str = ""
     reason: str = ""
-    """The `Concern` that `detail` describes. Brokers of earlier releases report none."""
+    """The `Concern` that `detail` describes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -126,7 +126,7 @@ async def apply(brokers: Brokers, answering: Sequence[int], steps: Iterable[Topi
     refused: dict[UUID, Refusal] = {}
     for batch in _batches(steps):
         response = await brokers.change(answering, admin.APPLY_TOPICS, admin.TopicsChanged, batch)
-        refused |= response.refusals or {}
+        refused |= response.refusals
     return refused
 
 

@@ -33,7 +33,7 @@ async def answers_of(brokers: MetadataSource, node_ids: Sequence[int]) -> dict[i
 
 def unstuck(answers: Mapping[int, Metadata]) -> frozenset[int]:
     """Return the brokers that report that they have no failed or stalled takeover."""
-    return frozenset(node_id for node_id, each in answers.items() if each.cluster.is_takeover_stuck is False)
+    return frozenset(node_id for node_id, each in answers.items() if not each.cluster.is_takeover_stuck)
 
 
 def unaccounted(snapshot: Snapshot, metadata: Metadata) -> set[int | None]:

@@ -5,13 +5,11 @@ from collections import Counter
 from uuid import UUID
 
 import pytest
-from automq_broker.commands.link import client, command
 from automq_broker.contract.admin import links as api
 from automq_broker.link.control import check, promotion
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.metadata.links import TopicState
 from automq_broker.object_plans.log_cleaning_plan import CleaningConfig
-from click.testing import CliRunner
 from fakes.engine.link_control_world import reasons, run, wanted
 
 OLD_MS, START_MS = 1000, 2000
@@ -341,15 +339,3 @@ def test_verify_ends_although_a_partition_grows_faster_than_it_is_compared():
         assert result.batches >= 60
 
     run(scenario)
-
-
-def test_the_command_fails_if_the_broker_is_too_old_to_check_completeness(monkeypatch, tmp_path):
-    of_0_2_0 = (
-        '{"partitions": 1, "batches": 1, "size_bytes": 70, "skipped_batches": 0, "differences": [], "next": null}'
-    )
-    monkeypatch.setattr(
-        client.LinkClient, "send_request", lambda _client, _call, model, _: model.model_validate_json(of_0_2_0)
-    )
-    result = CliRunner().invoke(command, ["verify", "old", "--admin", "http://127.0.0.1:1", "--data", str(tmp_path)])
-    assert "upgrade all brokers" in str(result.exception)
-    assert "Equal" not in result.output

@@ -175,7 +175,7 @@ def test_applying_twice_stores_once_and_a_following_link_cannot_be_deleted():
         actions = TopicActions(world.cluster.control, LoopClock(), None)
         new = admin.NewTopic(name="t2", topic_id=UUID(int=5), partitions=1)
         changed = await actions.apply(admin.TopicsRequest(create=(new,), delete=(world.topic.topic_id,)))
-        assert [each.startswith(api.LINKED_PREFIX) for each in changed.refused.values()] == [True, True]
+        assert changed.refused == {key: each.message for key, each in changed.refusals.items()}
         assert [each.code for each in changed.refusals.values()] == ["Linked", "Linked"]
 
     run(scenario)

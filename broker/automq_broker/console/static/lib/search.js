@@ -101,9 +101,8 @@ export class Search {
   async #bounds(signal, changed) {
     const asked = { topic: this.topic, time_ms: this.time, is_stable: true };
     const { topic_id, partitions } = await call("partitions", asked, signal);
-    // Older brokers do not report the topic ID.
-    if (this.#unread && this.#topicId && topic_id && topic_id !== this.#topicId) this.#restart(changed);
-    this.#topicId = topic_id ?? this.#topicId;
+    if (this.#unread && this.#topicId && topic_id !== this.#topicId) this.#restart(changed);
+    this.#topicId = topic_id;
     this.#firstCount ??= partitions.length;
     const chosen = partitions.filter((row) => this.partition === null || row.partition === this.partition);
     if (chosen.length === 0) throw new Error(`the topic has only partitions 0 to ${partitions.length - 1}`);

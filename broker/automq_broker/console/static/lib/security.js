@@ -56,7 +56,7 @@ export function useSecurity() {
   const canSeeCluster = !useVisitor().why_no_cluster;
   async function managedUsers(signal) {
     if (!canSeeCluster) return null;
-    // `automq console` may be connected to an older broker, which lacks this view.
+    // The page also works if only the admin API fails.
     const found = await call("cluster", { view: "managed-users" }, signal).catch(() => null);
     return found && new Set(found.users);
   }

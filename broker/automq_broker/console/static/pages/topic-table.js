@@ -22,7 +22,7 @@ export function TopicTable({ topic }) {
   );
   if (!data?.table) return html`<${Note} text=${data?.note} />`;
   const { table, state, reason, lag_records, last_commit_ms, stored_bad_rows, bad_rows } = data.table;
-  const badRows = stored_bad_rows ?? (bad_rows || null); // an older worker counts only those since its start
+  const badRows = stored_bad_rows ?? (bad_rows || null); // until the worker has counted those in the table
   const [label, tone] = STATES[state];
   const facts = {
     Name: table || "–",
