@@ -4,7 +4,6 @@ This unit is called a shard.
 """
 
 import asyncio
-import logging
 from collections.abc import Callable
 from enum import Enum
 from functools import partial
@@ -23,7 +22,6 @@ from automq_broker.ports import Clock
 from automq_broker.wire.codes import ErrorCode
 
 R = TypeVar("R")
-logger = logging.getLogger("automq_broker.coordinators.shard")
 
 _RELOAD_DELAY_S = 1.0
 

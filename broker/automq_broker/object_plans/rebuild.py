@@ -21,31 +21,16 @@ from automq_broker.kernel.ids import NodeId, ObjectId, Offset, StreamEpoch, Stre
 from automq_broker.object_plans.metadata_views import is_cleaned_out
 from automq_broker.object_plans.recreated_topics import present_topics
 from automq_broker.objects.keys import parse_data_key
-from automq_broker.objects.object_types import IndexEntry, ObjectHeader, ObjectIndex, SliceIndex
+from automq_broker.objects.object_types import IndexEntry, ObjectHeader, ObjectIndex, ObjectRange, SliceIndex
 
 _NO_LIMIT = 1 << 63
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RescuedRange:
-    """An offset range of a partition and its place in an S3 object, found while rebuilding lost cluster metadata.
-
-    Offsets [start, end) are at bytes [position, position + length).
-
-    Checkpoint length 0 means none.
-    """
+class RescuedRange(ObjectRange):
+    """A range with its S3 object, found while rebuilding lost cluster metadata. Checkpoint length 0 means none."""
 
     object_id: ObjectId
-    stream_id: StreamId
-    stream_epoch: StreamEpoch
-    start: Offset
-    end: Offset
-    position: int
-    length: int
-    records: int
-    max_timestamp: int
-    checkpoint_position: int
-    checkpoint_length: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

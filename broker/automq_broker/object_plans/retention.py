@@ -9,9 +9,9 @@ proposes a new start offset. A metadata commit applies it, and the objects are d
 Source: UnifiedLog.deleteRetentionMsBreachedSegments, deleteRetentionSizeBreachedSegments, LogSegment.shouldRoll.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Self
 
 from automq_broker.kernel.ids import Offset
 
@@ -37,6 +37,17 @@ class Limits:
     retention_bytes: int
     segment_ms: int
     segment_bytes: int
+
+    @classmethod
+    def of(cls, config: Callable[[str], str]) -> Self:
+        """Read the limits from a topic's effective configs."""
+        return cls(
+            retention_ms=int(config("retention.ms")),
+            # SAFETY: any negative size means no limit, as in Kafka. Used as a limit, it would expire every record.
+            retention_bytes=max(int(config("retention.bytes")), OFF),
+            segment_ms=int(config("segment.ms")),
+            segment_bytes=int(config("segment.bytes")),
+        )
 
 
 class PendingRecords(NamedTuple):

@@ -8,7 +8,7 @@ Nothing changes until the head is written. A crash leaves an unused snapshot and
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, replace
 from itertools import count
 from random import Random
 
@@ -331,23 +331,11 @@ def _stream_row(place: tuple[PlannedTopic, int], stream: PlannedStream, filled: 
 
 def _filler_row(filled: _Filled) -> RangeRow:
     (one,) = filled.encoded.ranges
-    return RangeRow(
-        stream_id=one.stream_id,
-        stream_epoch=one.stream_epoch,
-        start=one.start,
-        end=one.end,
-        position=one.position,
-        length=one.length,
-        records=0,
-        max_timestamp=one.max_timestamp,
-        object_id=filled.row.object_id,
-        checkpoint_position=one.checkpoint_position,
-        checkpoint_length=one.checkpoint_length,
-    )
+    return RangeRow(**asdict(replace(one, records=0)), object_id=filled.row.object_id)
 
 
 def _range_row(piece: RescuedRange) -> RangeRow:
-    return RangeRow(**{name: getattr(piece, name) for name in RescuedRange.__slots__})
+    return RangeRow(**asdict(piece))
 
 
 def _object_row(index: ObjectIndex) -> ObjectRow:

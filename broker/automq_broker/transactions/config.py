@@ -2,8 +2,6 @@
 
 from dataclasses import dataclass
 
-CLASSIC = 1
-"""transaction.version under which a producer keeps its epoch from one transaction to the next (0 is the same)."""
 EPOCH_PER_TRANSACTION = 2
 """transaction.version under which each transaction has an epoch of its own (KIP-890)."""
 

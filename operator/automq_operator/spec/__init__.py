@@ -28,18 +28,12 @@ from automq_operator.spec.wal import Wal
 
 GROUP: Final = "automq.io"
 KIND: Final = "AutoMQCluster"
-PLURAL: Final = "automqclusters"
-
-RESERVED_PORTS: Final = (9091, 9644)
-"""The ports of every broker's inter-broker listener and admin listener."""
 
 __all__ = [
     "DEPRECATED_VERSION",
     "GROUP",
     "KIND",
-    "PLURAL",
     "REPLICAS_MAX",
-    "RESERVED_PORTS",
     "S3",
     "VERSION",
     "Advertised",

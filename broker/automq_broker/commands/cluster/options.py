@@ -1,8 +1,6 @@
 """Connection options and output helpers shared by the `automq cluster` subcommands."""
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import wraps
-from pathlib import Path
 from typing import Any
 
 import click
@@ -10,7 +8,7 @@ from rich.table import Table
 from rich.text import Text
 
 from automq_broker.commands.common.admin_client import connect
-from automq_broker.commands.common.data_option import refuse_missing_data
+from automq_broker.commands.common.admin_options import with_admin_client
 from automq_broker.commands.common.output import console, printable_json
 from automq_broker.contract import admin
 from automq_broker.contract.terminal import printable
@@ -21,29 +19,7 @@ DEGRADED = 3
 
 def client_options(run: Callable[..., None]) -> Callable[..., None]:
     """Add the admin API options and --json to a command, which receives `client` and `as_json`."""
-
-    @click.option("--admin", "urls", metavar="URL", multiple=True, help="URL of a broker's admin API. Can be repeated.")
-    @click.option(
-        "--token-file", type=click.Path(path_type=Path), help="File with the admin token (see automq.admin.token.file)."
-    )
-    @click.option("--ca-file", type=click.Path(path_type=Path), help="CA certificates for HTTPS, in PEM format.")
-    @click.option(
-        "--data",
-        type=click.Path(path_type=Path),
-        default=Path("data"),
-        show_default=True,
-        help="Data directory of `automq up`.",
-    )
-    @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-    @wraps(run)
-    def with_client(
-        *, urls: tuple[str, ...], token_file: Path | None, ca_file: Path | None, data: Path, **options: Any
-    ) -> None:
-        refuse_missing_data()
-        client = connect(urls=urls, token_file=token_file, ca_file=ca_file, data=data)
-        run(client=client, **options)
-
-    return with_client
+    return with_admin_client(run, connect, "Data directory of `automq up`.")
 
 
 def show(answer: admin.Answer, as_json: bool, *lines: Any) -> None:

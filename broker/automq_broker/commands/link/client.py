@@ -14,7 +14,7 @@ import click
 from pydantic import ValidationError
 
 from automq_broker.commands.common.admin_client import ErrorResponse, connect
-from automq_broker.commands.common.data_option import refuse_missing_data
+from automq_broker.commands.common.admin_options import with_admin_client
 from automq_broker.commands.common.output import counted, echo, print_json
 from automq_broker.contract import admin
 from automq_broker.contract.admin import links as api
@@ -93,28 +93,7 @@ def _created_token(path: Path) -> Path:
 
 def link_options(run: Callable[..., None]) -> Callable[..., None]:
     """Add the admin API options and --json to a command, which receives `client` and `as_json`."""
-
-    @click.option("--admin", "urls", metavar="URL", multiple=True, help="URL of a broker's admin API. Can be repeated.")
-    @click.option(
-        "--token-file", type=click.Path(path_type=Path), help="File with the admin token (see automq.admin.token.file)."
-    )
-    @click.option("--ca-file", type=click.Path(path_type=Path), help="CA certificates for HTTPS, in PEM format.")
-    @click.option(
-        "--data",
-        type=click.Path(path_type=Path),
-        default=Path("data"),
-        show_default=True,
-        help="Data directory of `automq up` or `automq serve`.",
-    )
-    @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-    @wraps(run)
-    def with_client(
-        *, urls: tuple[str, ...], token_file: Path | None, ca_file: Path | None, data: Path, **options: Any
-    ) -> None:
-        refuse_missing_data()
-        run(client=LinkClient(urls, token_file, ca_file, data), **options)
-
-    return with_client
+    return with_admin_client(run, LinkClient, "Data directory of `automq up` or `automq serve`.")
 
 
 def _checked_name(_context: click.Context, _parameter: click.Parameter, name: str) -> str:

@@ -35,9 +35,6 @@ log = logging.getLogger("automq.read")
 _RESOLVE_TRIES = 5
 """A 404 or an overwritten WAL position means that the data has moved. Each attempt locates it again."""
 
-_BATCHES_IN_MEMORY_MAX = 4096
-"""The limit for views in one result. The rest comes with the next fetch."""
-
 BATCHES_PER_READ_MAX = 4096
 """Upper bound on one partition's batches in a read of the WAL."""
 

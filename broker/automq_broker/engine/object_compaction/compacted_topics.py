@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from automq_broker.kernel.ids import StreamId
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.rows import TopicRow
-from automq_broker.object_plans.retention import OFF, Limits
+from automq_broker.object_plans.retention import Limits
 from automq_broker.ports import Metadata
 
 _SPANS_IN_RETENTION_MAX = 100
@@ -68,12 +68,7 @@ class CompactedTopics:
         topic = self._metadata.state.stored_topic(topic_id)
         if topic is None or topic.is_internal or self._config_of(topic, "cleanup.policy") != "delete":
             return None
-        return Limits(
-            retention_ms=int(self._config_of(topic, "retention.ms")),
-            retention_bytes=max(int(self._config_of(topic, "retention.bytes")), OFF),
-            segment_ms=int(self._config_of(topic, "segment.ms")),
-            segment_bytes=int(self._config_of(topic, "segment.bytes")),
-        )
+        return Limits.of(lambda name: self._config_of(topic, name))
 
     def _is_compacted(self, topic: TopicRow) -> bool:
         return not topic.is_internal and "compact" in self._config_of(topic, "cleanup.policy").split(",")

@@ -101,7 +101,6 @@ class Retention:
 
         Small uncompacted ranges are counted apart, so that thousands of them delay no others.
         """
-        self.advanced_total = 0
 
     async def run(self) -> None:
         """Check at every interval, forever. Jitter keeps brokers from checking at the same moment."""
@@ -180,13 +179,7 @@ class Retention:
             return None
         if partition.log.link or "delete" not in config(partition, "cleanup.policy").split(","):
             return None
-        limits = Limits(
-            retention_ms=int(config(partition, "retention.ms")),
-            # SAFETY: any negative size means no limit, as in Kafka. Used as a limit, it would expire every record.
-            retention_bytes=max(int(config(partition, "retention.bytes")), OFF),
-            segment_ms=int(config(partition, "segment.ms")),
-            segment_bytes=int(config(partition, "segment.bytes")),
-        )
+        limits = Limits.of(lambda name: config(partition, name))
         return None if limits.retention_ms == limits.retention_bytes == OFF else limits
 
     def _needs_index(self, partition: Partition, first: RangeView, limits: Limits, verdict: RetentionResult) -> bool:
@@ -225,7 +218,6 @@ class Retention:
             self._read.pop(partition.stream_id, None)  # the entry assumes that the start offset advanced
             log.debug("retention skipped", extra={"topic": partition.topic, "reason": str(refusal)})
             return False
-        self.advanced_total += 1
         log.info("retention", extra={"topic": partition.topic, "partition": partition.index, "start_offset": start})
         return True
 

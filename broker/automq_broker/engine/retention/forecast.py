@@ -7,6 +7,7 @@ import asyncio
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import chain, filterfalse
 from typing import Final
 
@@ -59,7 +60,7 @@ class ExpiryForecast:
                 continue
             policy = self._config_of(topic, "cleanup.policy").split(",")
             found[name] = TopicExpiry(topic=name, records=0, is_compacted="compact" in policy)
-            limits = self._limits(topic)
+            limits = Limits.of(partial(self._config_of, topic))
             if "delete" in policy and not limits.retention_ms == limits.retention_bytes == OFF:
                 streams += ((name, each.stream_id, limits) for each in topic.partitions)
         for first in range(0, len(streams), _READS_AT_ONCE):
@@ -70,14 +71,6 @@ class ExpiryForecast:
                     found[name] = found[name].model_copy(update={"records": found[name].records + count})
             await self._slicer.spend(_STREAM_COST * len(some))
         return list(found.values())
-
-    def _limits(self, topic: TopicRow) -> Limits:
-        return Limits(
-            retention_ms=int(self._config_of(topic, "retention.ms")),
-            retention_bytes=max(int(self._config_of(topic, "retention.bytes")), OFF),
-            segment_ms=int(self._config_of(topic, "segment.ms")),
-            segment_bytes=int(self._config_of(topic, "segment.bytes")),
-        )
 
     async def _expired(self, stream_id: StreamId, limits: Limits) -> int:
         """Return the number of offsets by which the stream's start would advance."""

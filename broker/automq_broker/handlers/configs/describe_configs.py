@@ -18,12 +18,15 @@ from functools import cached_property
 
 from automq_broker.contract import tables
 from automq_broker.contract.config_rows import ConfigRow, ConfigSource, ConfigType
+from automq_broker.contract.hold_resource import PREFIX as HOLD_PREFIX
 from automq_broker.contract.restore import CLUSTER_HOLD_ENTRY, RELEASE_COMMAND, Hold
 from automq_broker.contract.trash import HOLD_CONFIG
+from automq_broker.contract.trash_resource import PREFIX as TRASH_PREFIX
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, group_named, topic_named
 from automq_broker.handlers.common.config_entries import group_rows, topic_config_names, topic_row, topic_rows
 from automq_broker.handlers.configs import gaps_resource, hold_resource, trash_resource
 from automq_broker.handlers.configs.durability_entries import DurabilityEntries, durability_row
+from automq_broker.handlers.configs.trash_resource import is_only_for
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps, collected, mapped
@@ -74,11 +77,10 @@ def handle(
     request: DescribeConfigsRequest, context: RequestContext
 ) -> Steps[DescribeConfigsResponse] | Awaitable[DescribeConfigsResponse]:
     """Return one result per resource. An error for one resource does not affect the others."""
-    if hold_resource.is_hold_request(request):
+    if is_only_for(HOLD_PREFIX, request):
         return _describe_special(hold_resource.entries, request, context)
-    match request.resources:
-        case [one] if one.resource_type == ResourceType.TOPIC and one.resource_name.startswith(tables.GAPS_PREFIX):
-            return _describe_special(gaps_resource.entries, request, context)
+    if is_only_for(tables.GAPS_PREFIX, request):
+        return _describe_special(gaps_resource.entries, request, context)
     return _describe(request, context)
 
 
@@ -111,7 +113,7 @@ class _Describer:
     def __init__(self, request: DescribeConfigsRequest, context: RequestContext) -> None:
         self._request = request
         self._context = context
-        self._is_for_trash = trash_resource.is_trash_request(request)
+        self._is_for_trash = is_only_for(TRASH_PREFIX, request)
         self._entries: dict[tuple[str, str | None], bytes] = {}
         """By the config's name and the topic's own value."""
         self._topics: dict[tuple[frozenset[str], _Pairs, _Pairs], EncodedRows] = {}

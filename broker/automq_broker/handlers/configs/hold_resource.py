@@ -3,7 +3,7 @@
 The prediction needs DescribeConfigs on the topic, and setting the hold needs AlterConfigs, as its release does.
 """
 
-from typing import Any, Final
+from typing import Final
 
 from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.contract.hold_resource import EXPIRY, PREFIX, SET_HOLD
@@ -19,14 +19,6 @@ from automq_broker.wire.codes import ErrorCode
 
 _SET: Final = 0
 _READS_S: Final = 5.0
-
-
-def is_hold_request(request: Any) -> bool:
-    """Whether a config request has only one resource, and that is a topic's hold."""
-    if len(request.resources) != 1:
-        return False
-    (resource,) = request.resources
-    return bool(resource.resource_type == ResourceType.TOPIC and resource.resource_name.startswith(PREFIX))
 
 
 async def entries(resource_name: str, context: RequestContext) -> list[ConfigRow]:

@@ -13,10 +13,13 @@ The topic resource `trash:NAME`, alone in a request, restores or purges a topic,
 from collections.abc import Awaitable, Callable
 
 from automq_broker.contract.config_rows import ConfigRow, ConfigType
+from automq_broker.contract.hold_resource import PREFIX as HOLD_PREFIX
+from automq_broker.contract.trash_resource import PREFIX as TRASH_PREFIX
 from automq_broker.handlers.authorization import Operation
 from automq_broker.handlers.common.config_entries import topic_config_names, topic_row
 from automq_broker.handlers.configs import config_changes, hold_resource, trash_resource
 from automq_broker.handlers.configs.describe_configs import BROKER_LOGGER, LOG_LEVEL, ROOT_LOGGER, check_rights, rows_of
+from automq_broker.handlers.configs.trash_resource import is_only_for
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.metadata.configs.topic import plain
@@ -44,9 +47,9 @@ _LOG_LEVELS = {
 
 async def handle(request: IncrementalAlterConfigsRequest, context: RequestContext) -> IncrementalAlterConfigsResponse:
     """Change each resource independently: either all of its keys change or none."""
-    if trash_resource.is_trash_request(request):
+    if is_only_for(TRASH_PREFIX, request):
         return IncrementalAlterConfigsResponse(responses=[await _act(trash_resource.act, request, context)])
-    if hold_resource.is_hold_request(request):
+    if is_only_for(HOLD_PREFIX, request):
         return IncrementalAlterConfigsResponse(responses=[await _act(hold_resource.act, request, context)])
     rows = await config_changes.alter_each(request, AlterConfigsResourceResponse, _change, _reads_configs, context)
     return IncrementalAlterConfigsResponse(responses=rows)

@@ -34,15 +34,15 @@ _LEADERS_TIMEOUT_MS = 5000
 _ACL_COST, _ROW_COST = 10, 10
 
 
-def is_trash_request(request: Any) -> bool:
-    """Whether a config request has only one resource, and that is the trash.
+def is_only_for(prefix: str, request: Any) -> bool:
+    """Whether a config request has only one resource, a topic whose name begins with a prefix such as `trash:`.
 
     COST: one listing can have thousands of entries. Beside other resources, `trash:` is only an invalid topic name.
     """
     if len(request.resources) != 1:
         return False
     (resource,) = request.resources
-    return bool(resource.resource_type == ResourceType.TOPIC and resource.resource_name.startswith(PREFIX))
+    return bool(resource.resource_type == ResourceType.TOPIC and resource.resource_name.startswith(prefix))
 
 
 def entries(resource_name: str, context: RequestContext) -> Steps[list[ConfigRow]]:

@@ -41,7 +41,6 @@ if TYPE_CHECKING:
     from automq_broker.handlers.context import RequestContext
 
 Q = TypeVar("Q")
-R = TypeVar("R")
 
 _FENCED_SINCE: Final = 2
 _END_WITH_EPOCH_SINCE: Final = 5

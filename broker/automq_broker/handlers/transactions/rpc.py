@@ -28,8 +28,6 @@ from automq_broker.wire.apis.k20007_join_transactions import (
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.markers import Marker
 
-KEYS: Final = frozenset({20006, 20007})
-
 _MARKER_COST: Final = 30
 
 

@@ -10,7 +10,6 @@ bytes before anything is allocated. Trailing bytes count as corruption.
 
 from array import array
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
 from struct import Struct
 from struct import error as StructError
 from typing import Any, Final
@@ -21,13 +20,12 @@ from automq_broker.metadata import commands, json_rows, links, points, trash
 from automq_broker.metadata.commands import Command, CommitRefused
 from automq_broker.metadata.records import RANGE_COLUMNS, flatten, join_endpoints, split_endpoints
 from automq_broker.metadata.rows import Endpoint, ObjectRow, PartitionRow, RangeRow, TopicRow
-from automq_broker.metadata.serde.record_codec import Reader, Writer
+from automq_broker.metadata.serde.record_codec import Layout, Reader, Writer, compile_layout
 
 VERSION: Final = 1
 _HEADER: Final = Struct("<BB")
 _OBJECT: Final = Struct("<qqqqqqq")
 _TOPIC: Final = Struct("<q?")
-_NUMBERS: Final = "q?d"
 """Field types that go into a payload's struct; the others follow it."""
 
 _PARTITION_COLUMNS: Final = 3
@@ -107,26 +105,8 @@ _REFUSALS: Final[tuple[tuple[int, type, str], ...]] = (
 _NOTHING: Final = 0
 
 
-@dataclass(frozen=True, slots=True)
-class _Layout:
-    """The binary layout of one type of metadata change request that brokers send to the controller."""
-
-    kind: int
-    make: type
-    form: Struct
-    numbers: tuple[str, ...]
-    others: tuple[tuple[str, str], ...]
-
-
-def _compile(kind: int, make: type, text: str) -> _Layout:
-    fields = [(name, code) for name, code in (part.split(":") for part in text.split())]
-    numbers = tuple(name for name, code in fields if code in _NUMBERS)
-    form = Struct("<" + "".join(code for _, code in fields if code in _NUMBERS))
-    return _Layout(kind, make, form, numbers, tuple((name, code) for name, code in fields if code not in _NUMBERS))
-
-
-def _table(rows: Iterable[tuple[int, type, str]]) -> dict[int, _Layout]:
-    return {kind: _compile(kind, make, text) for kind, make, text in rows}
+def _table(rows: Iterable[tuple[int, type, str]]) -> dict[int, Layout]:
+    return {kind: compile_layout(kind, make, text) for kind, make, text in rows}
 
 
 _COMMAND_KINDS: Final = _table(_COMMANDS)
@@ -180,11 +160,11 @@ def decode_answer(data: bytes | memoryview) -> object:
     return layout.make(**values)
 
 
-def _names(layout: _Layout) -> tuple[str, ...]:
+def _names(layout: Layout) -> tuple[str, ...]:
     return (*layout.numbers, *(name for name, _ in layout.others))
 
 
-def _encode(layout: _Layout, values: Mapping[str, Any]) -> bytes:
+def _encode(layout: Layout, values: Mapping[str, Any]) -> bytes:
     writer = Writer()
     writer.parts.append(_HEADER.pack(VERSION, layout.kind))
     writer.parts.append(layout.form.pack(*(values[name] for name in layout.numbers)))
@@ -193,7 +173,7 @@ def _encode(layout: _Layout, values: Mapping[str, Any]) -> bytes:
     return writer.data()
 
 
-def _decode(kinds: dict[int, _Layout], data: bytes | memoryview, what: str) -> tuple[_Layout | None, dict[str, Any]]:
+def _decode(kinds: dict[int, Layout], data: bytes | memoryview, what: str) -> tuple[Layout | None, dict[str, Any]]:
     reader = Reader(data)
     version, kind = reader.unpack(_HEADER)
     if version > VERSION:

@@ -57,7 +57,7 @@ _PACK_FROM_BYTES: Final = 256
 BATCH_BYTES_MAX: Final = 1 << 30
 """The maximum decompressed size of a commit. A larger size means corruption."""
 
-_NUMBERS: Final = "q?"
+_NUMBERS: Final = "q?d"
 """Field types that go into a record's struct; the others follow it."""
 
 _LAYOUTS: Final[tuple[tuple[int, type, str], ...]] = (
@@ -202,8 +202,8 @@ _TAKE: Final[dict[str, Callable[[Reader], Any]]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class _Layout:
-    """The binary layout of one metadata record type."""
+class Layout:
+    """The binary layout of one type of metadata record, command or result."""
 
     kind: int
     make: type
@@ -212,14 +212,15 @@ class _Layout:
     others: tuple[tuple[str, str], ...]
 
 
-def _compile(kind: int, make: type, text: str) -> _Layout:
+def compile_layout(kind: int, make: type, text: str, prefix: str = "") -> Layout:
+    """Parse fields written as `name:code`. `prefix` is the struct format of what precedes the numbers."""
     fields = [(name, code) for name, code in (part.split(":") for part in text.split())]
     numbers = tuple(name for name, code in fields if code in _NUMBERS)
-    form = Struct("<B" + "".join(code for _, code in fields if code in _NUMBERS))
-    return _Layout(kind, make, form, numbers, tuple((name, code) for name, code in fields if code not in _NUMBERS))
+    form = Struct("<" + prefix + "".join(code for _, code in fields if code in _NUMBERS))
+    return Layout(kind, make, form, numbers, tuple((name, code) for name, code in fields if code not in _NUMBERS))
 
 
-_BY_KIND: Final = {kind: _compile(kind, make, text) for kind, make, text in _LAYOUTS}
+_BY_KIND: Final = {kind: compile_layout(kind, make, text, "B") for kind, make, text in _LAYOUTS}
 _BY_CLASS: Final = {layout.make: layout for layout in _BY_KIND.values()}
 
 
