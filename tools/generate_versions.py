@@ -12,13 +12,15 @@ ROOT = Path(__file__).resolve().parent.parent
 
 
 def chart_version(release: str) -> str:
-    """Return the chart version of a release: one minor version ahead before 1.0.0, and the same from then on.
+    """Return the chart version of a release, which is its own number after 0.3.0.
 
-    Release 0.1.0 shipped charts with version 0.2.0, and Helm repositories and Flux need a higher version for a changed
-    chart.
+    The charts of 0.3.0 have version 0.4.0, and Helm repositories and Flux need a higher version for a changed chart.
     """
-    major, minor, patch = map(int, release.split("."))
-    return f"0.{minor + 1}.{patch}" if major == 0 else release
+    if release == "0.3.0":
+        return "0.4.0"
+    if tuple(map(int, release.split("."))) <= (0, 4, 0):
+        sys.exit(f"the charts are already at version 0.4.0, so release 0.5.0 instead of {release}")
+    return release
 
 
 def with_versions(chart: str, release: str) -> str:
