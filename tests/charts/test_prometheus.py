@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 from automq_operator import health
-from automq_operator.report.cluster_gauges import OF_RESOURCES
 from charts.alerts_support import RUNBOOKS, groups
 from charts.dashboards_support import PAGES, queries
 from charts.rendering import CLUSTER, OPERATOR, ROOT
 from confluent_kafka import Consumer
 from confluent_kafka.admin import AdminClient, NewTopic
+from fakes.kubernetes.gauges import OF_RESOURCES
 from fakes.kubernetes.world import KubeWorld
 from fakes.processes.broker_process import BrokerProcess
 from fakes.processes.child_process import ChildProcess, free_ports, wait_until

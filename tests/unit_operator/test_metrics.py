@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
-from automq_operator.report.cluster_gauges import OF_RESOURCES
 from automq_operator.report.metrics import REGISTRY
+from fakes.kubernetes.gauges import OF_RESOURCES
 from fakes.kubernetes.world import KubeWorld
 
 RESOURCE = "shop/orders"

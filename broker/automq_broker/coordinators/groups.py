@@ -14,7 +14,7 @@ from automq_broker.coordinators.runtime import CoordinatorRuntime, StartTask
 from automq_broker.coordinators.shard import Shard, ShardState
 from automq_broker.groups import record_codec as records
 from automq_broker.groups.config import GroupConfig
-from automq_broker.groups.consumer.messages import ConsumerGroupView, ConsumerHeartbeat, ConsumerHeartbeatAnswer
+from automq_broker.groups.consumer.messages import ConsumerGroupView, ConsumerHeartbeat
 from automq_broker.groups.context import AnyGroup
 from automq_broker.groups.coordinator import Coordinator, Decide
 from automq_broker.groups.messages import (
@@ -40,7 +40,7 @@ from automq_broker.groups.messages import (
     SyncRequest,
     TransactionalCommitRequest,
 )
-from automq_broker.groups.modern.base_types import JOINS
+from automq_broker.groups.modern.base_types import JOINS, AssignmentAnswer
 from automq_broker.groups.modern.group import ModernGroup
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.groups.record_values import Record
@@ -191,7 +191,7 @@ class GroupCoordinators:
         shard = self._shard(request.group_id)
         return shard.submit(shard.machine.on_heartbeat, request, respond)
 
-    def beat(self, beat: ConsumerHeartbeat, respond: Callable[[ConsumerHeartbeatAnswer], R]) -> "R | asyncio.Future[R]":
+    def beat(self, beat: ConsumerHeartbeat, respond: Callable[[AssignmentAnswer], R]) -> "R | asyncio.Future[R]":
         """Handle ConsumerGroupHeartbeat; the response waits until its changes are durable."""
         if beat.epoch == JOINS:
             self.admit(beat.group_id, is_join=True)

@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import Final
 
 from automq_operator.decide.model import Plan, ZoneOutage
 from automq_operator.failover_readiness import FailoverReadiness
@@ -12,18 +11,6 @@ from automq_operator.report.conditions import conditions
 from automq_operator.report.failures import FAILED
 from automq_operator.steps import Step, StepFailure
 from automq_operator.world import World
-
-OF_RESOURCES: Final = (
-    metrics.CONDITION,
-    metrics.WAITING,
-    metrics.ZONE_OFFLINE,
-    metrics.RECOVERIES,
-    metrics.FAILOVER_NOT_READY,
-    metrics.FAILOVER_UNATTENDED,
-    metrics.RECONCILED_AT,
-    metrics.UTILISATION,
-    metrics.UTILISATION_BY_LIMIT,
-)
 
 
 class ClusterGauges:

@@ -1,13 +1,12 @@
 """The backup and restore sections of the AutoMQCluster spec."""
 
-from typing import Annotated, Final, Literal, Self
+from typing import Annotated, ClassVar, Final, Literal
 
-from pydantic import ConfigDict, Field, model_validator
+from pydantic import ConfigDict, Field
 
 from automq_operator.spec.base import SCHEDULE, FreeForm, ObjectName, Part, Resources, with_rules
-from automq_operator.spec.storage import S3, Azure, Gcs, SecretKey
+from automq_operator.spec.storage import HAS_ONE_STORE, S3, Azure, Gcs, SecretKey, Storage
 
-_ONE_STORE: Final = "exactly one of s3, azure and gcs must be set"
 _CHANGEABLE: Final = ConfigDict(json_schema_extra=None)
 """Removes the inherited rules that keep a cluster's own bucket from being changed."""
 
@@ -36,7 +35,7 @@ class BackupGcs(Gcs):
     model_config = _CHANGEABLE
 
 
-class BackupStorage(Part):
+class BackupStorage(Storage):
     """An object store that holds backups. Exactly one of its fields must be set."""
 
     s3: BackupS3 | None = None
@@ -46,22 +45,8 @@ class BackupStorage(Part):
     gcs: BackupGcs | None = None
     """A bucket in Google Cloud Storage. This is a preview."""
 
-    @property
-    def store(self) -> S3 | Azure | Gcs:
-        """The field that is set."""
-        found = self.s3 or self.azure or self.gcs
-        assert found is not None
-        return found
-
-    @model_validator(mode="after")
-    def _has_one_store(self) -> Self:
-        if sum(each is not None for each in (self.s3, self.azure, self.gcs)) != 1:
-            raise ValueError(_ONE_STORE)
-        return self
-
-    model_config = with_rules(
-        ("(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) == 1", _ONE_STORE)
-    )
+    ONE_STORE: ClassVar[str] = "exactly one of s3, azure and gcs must be set"
+    model_config = with_rules((HAS_ONE_STORE, ONE_STORE))
 
 
 class JobServiceAccount(Part):

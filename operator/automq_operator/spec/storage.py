@@ -1,6 +1,6 @@
 """The storage section of the AutoMQCluster spec: the bucket and its credentials."""
 
-from typing import Annotated, Final, Self
+from typing import Annotated, ClassVar, Final, Self
 
 from pydantic import Field, model_validator
 
@@ -18,7 +18,7 @@ from automq_operator.spec.base import (
     with_rules,
 )
 
-_ONE_STORE: Final = "storage needs exactly one of s3, azure and gcs"
+HAS_ONE_STORE: Final = "(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) == 1"
 _FIXED: Final = (
     "cannot be changed: the data would stay behind; if no broker could start, delete the resource and apply it again"
 )
@@ -143,10 +143,11 @@ class Storage(Part):
     @model_validator(mode="after")
     def _has_one_store(self) -> Self:
         if sum(each is not None for each in (self.s3, self.azure, self.gcs)) != 1:
-            raise ValueError(_ONE_STORE)
+            raise ValueError(self.ONE_STORE)
         return self
 
+    ONE_STORE: ClassVar[str] = "storage needs exactly one of s3, azure and gcs"
     model_config = with_rules(
-        ("(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) == 1", _ONE_STORE),
+        (HAS_ONE_STORE, ONE_STORE),
         ("has(self.s3) == has(oldSelf.s3) && has(self.gcs) == has(oldSelf.gcs)", f"the kind of storage {_FIXED}"),
     )

@@ -29,6 +29,7 @@ from automq_broker.wire.frames import RequestHeader, encode_response
 from automq_broker.wire.records import Record
 from fakes.engine.engine_world import World
 from fakes.engine.handler_context import PEER, context_of
+from fakes.engine.log_figures import log_figures
 from fakes.engine.transactions import marker
 from fakes.virtual_time import LoopClock, run_virtual
 
@@ -213,7 +214,7 @@ async def produced(seed):
         await asyncio.sleep(60)
         producers.engine.cache.check()
         partitions = [
-            (each.log.producers.snapshot(each.log.end_offset), each.log.statistics(), each.bytes_in, each.batches_in)
+            (each.log.producers.snapshot(each.log.end_offset), log_figures(each.log), each.bytes_in, each.batches_in)
             for each in producers.engine.open_partitions.by_stream.values()
         ]
         assert len(producers.responses) == producers.requests

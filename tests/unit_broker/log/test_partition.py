@@ -82,7 +82,7 @@ def test_retry_on_a_create_time_topic_returns_the_max_timestamp_like_kafka() -> 
     assert prepare(log, batch) == Accepted(50, 53, -1)
     assert prepare(log, batch) == Duplicate(50, 53, NOW - 3)
     assert log.end_offset == 54
-    assert log.statistics().duplicates == 1
+    assert log.duplicates == 1
 
 
 def test_a_refused_batch_changes_nothing() -> None:

@@ -6,7 +6,7 @@ from uuid import UUID
 
 from automq_broker.groups.consumer import assignment_steps as advancing
 from automq_broker.groups.consumer import patterns
-from automq_broker.groups.consumer.messages import ConsumerHeartbeat, ConsumerHeartbeatAnswer
+from automq_broker.groups.consumer.messages import ConsumerHeartbeat
 from automq_broker.groups.consumer.migration import downgrade_if_classic
 from automq_broker.groups.consumer.record_values import (
     CurrentAssignmentRecord,
@@ -17,7 +17,13 @@ from automq_broker.groups.consumer.record_values import (
 from automq_broker.groups.consumer.state import ConsumerBatch, ConsumerGroup, config_of
 from automq_broker.groups.context import EventContext
 from automq_broker.groups.modern import members
-from automq_broker.groups.modern.base_types import JOINS, LEAVES_TEMPORARILY, CurrentAssignment, MemberState
+from automq_broker.groups.modern.base_types import (
+    JOINS,
+    LEAVES_TEMPORARILY,
+    AssignmentAnswer,
+    CurrentAssignment,
+    MemberState,
+)
 from automq_broker.groups.modern.batch import request_event, submit
 from automq_broker.groups.modern.partitions import Partitions, plain
 from automq_broker.groups.timer_context import TimerKind
@@ -32,9 +38,9 @@ def on_beat(context: EventContext, group: ConsumerGroup, beat: ConsumerHeartbeat
     submit(context, group, request_event(token, partial(_decide, beat), refusal))
 
 
-def refusal(fault: ClientFault) -> ConsumerHeartbeatAnswer:
+def refusal(fault: ClientFault) -> AssignmentAnswer:
     """Return the heartbeat response for an error."""
-    return ConsumerHeartbeatAnswer(error=ErrorCode(fault.code), message=fault.message or None)
+    return AssignmentAnswer(error=ErrorCode(fault.code), message=fault.message or None)
 
 
 def check(beat: ConsumerHeartbeat, assignors: tuple[str, ...]) -> None:
@@ -47,7 +53,7 @@ def check(beat: ConsumerHeartbeat, assignors: tuple[str, ...]) -> None:
         patterns.check(beat.pattern)
 
 
-def _decide(beat: ConsumerHeartbeat, batch: ConsumerBatch) -> Steps[ConsumerHeartbeatAnswer]:
+def _decide(beat: ConsumerHeartbeat, batch: ConsumerBatch) -> Steps[AssignmentAnswer]:
     if beat.epoch < JOINS:
         return _leave(batch, beat)
     group, member_id = batch.group, beat.member_id
@@ -64,7 +70,7 @@ def _decide(beat: ConsumerHeartbeat, batch: ConsumerBatch) -> Steps[ConsumerHear
         yield from advancing.update_epoch(batch, is_changed=True)
     config = config_of(batch)
     batch.context.arm(group, TimerKind.SESSION, config.session_timeout_ms, member_id)
-    return ConsumerHeartbeatAnswer(
+    return AssignmentAnswer(
         member_id=member_id,
         epoch=holding.epoch,
         interval_ms=members.interval_ms(batch, member_id, config.heartbeat_interval_ms),
@@ -148,7 +154,7 @@ def _updated_subscriber(beat: ConsumerHeartbeat, former: Subscriber | None) -> S
 # --- leaving ---
 
 
-def _leave(batch: ConsumerBatch, beat: ConsumerHeartbeat) -> ConsumerHeartbeatAnswer:
+def _leave(batch: ConsumerBatch, beat: ConsumerHeartbeat) -> AssignmentAnswer:
     group = batch.group
     members.check_known(group, beat.member_id, beat.instance_id)
     if beat.epoch == LEAVES_TEMPORARILY:
@@ -157,7 +163,7 @@ def _leave(batch: ConsumerBatch, beat: ConsumerHeartbeat) -> ConsumerHeartbeatAn
         batch.context.disarm(group, TimerKind.REVOCATION, beat.member_id)
     else:
         _remove(batch, beat.member_id)
-    return ConsumerHeartbeatAnswer(member_id=beat.member_id, epoch=beat.epoch)
+    return AssignmentAnswer(member_id=beat.member_id, epoch=beat.epoch)
 
 
 def on_deadline(context: EventContext, group: ConsumerGroup, kind: TimerKind, member_id: str) -> None:

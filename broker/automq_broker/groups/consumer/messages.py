@@ -39,19 +39,6 @@ class ConsumerHeartbeat:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConsumerHeartbeatAnswer(ModernAnswer):
-    """A ConsumerGroupHeartbeat response, which gives a member its epoch and partition assignment.
-
-    An `assignment` of None means unchanged.
-    """
-
-    member_id: str | None = None
-    epoch: int = 0
-    interval_ms: int = 0
-    assignment: Partitions | None = None
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class ConsumerMemberView:
     """A member as ConsumerGroupDescribe shows it."""
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Any, Generic, TypeVar
 
-from automq_broker.groups.modern.partitions import HeldOf, K
+from automq_broker.groups.modern.partitions import HeldOf, K, Partitions
 from automq_broker.wire.codes import ErrorCode
 
 JOINS = 0
@@ -47,6 +47,19 @@ class ModernAnswer:
 
     error: ErrorCode = ErrorCode.NONE
     message: str | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AssignmentAnswer(ModernAnswer):
+    """A ConsumerGroupHeartbeat or ShareGroupHeartbeat response, which gives a member its epoch and partitions.
+
+    An `assignment` of None means unchanged.
+    """
+
+    member_id: str | None = None
+    epoch: int = 0
+    interval_ms: int = 0
+    assignment: Partitions | None = None
 
 
 class MemberState(IntEnum):

@@ -4,12 +4,12 @@ from functools import partial
 
 from automq_broker.groups.config import ShareGroupConfig
 from automq_broker.groups.context import AnyGroup, EventContext
-from automq_broker.groups.modern.base_types import JOINS, LEAVES, GroupEpoch, TargetEpoch
+from automq_broker.groups.modern.base_types import JOINS, LEAVES, AssignmentAnswer, GroupEpoch, TargetEpoch
 from automq_broker.groups.modern.batch import EventBatch, request_event, submit
 from automq_broker.groups.modern.lookup import check_remembered, existing, existing_or_new
 from automq_broker.groups.modern.members import removal
 from automq_broker.groups.share import assignor
-from automq_broker.groups.share.messages import ShareHeartbeat, ShareHeartbeatAnswer
+from automq_broker.groups.share.messages import ShareHeartbeat
 from automq_broker.groups.share.record_values import (
     Assignment,
     AssignmentRecord,
@@ -45,17 +45,17 @@ def on_deadline(context: EventContext, group: ShareGroup, kind: TimerKind, membe
     submit(context, group, removal(group, kind, member_id, lambda: group.members.get(member_id), _remove))
 
 
-def _refusal(fault: ClientFault) -> ShareHeartbeatAnswer:
-    return ShareHeartbeatAnswer(error=ErrorCode(fault.code), message=fault.message or None)
+def _refusal(fault: ClientFault) -> AssignmentAnswer:
+    return AssignmentAnswer(error=ErrorCode(fault.code), message=fault.message or None)
 
 
-def _decide(beat: ShareHeartbeat, batch: EventBatch[ShareGroup]) -> Steps[ShareHeartbeatAnswer]:
+def _decide(beat: ShareHeartbeat, batch: EventBatch[ShareGroup]) -> Steps[AssignmentAnswer]:
     group, context, member_id = batch.group, batch.context, beat.member_id
     config = context.configured(group, context.config.share)
     _identify(group, beat, config)
     if beat.epoch == LEAVES:
         _remove(batch, member_id)
-        return ShareHeartbeatAnswer(member_id=member_id, epoch=LEAVES)
+        return AssignmentAnswer(member_id=member_id, epoch=LEAVES)
     before = group.assignment(member_id)
     _update_epoch(batch, is_changed=_subscribe(batch, beat))
     yield from _compute_targets(batch, config)
@@ -66,7 +66,7 @@ def _decide(beat: ShareHeartbeat, batch: EventBatch[ShareGroup]) -> Steps[ShareH
     interval_ms = config.heartbeat_interval_ms
     if now.epoch != group.epoch:
         interval_ms = batch.context.config.interval_while_waiting_ms(interval_ms)
-    return ShareHeartbeatAnswer(
+    return AssignmentAnswer(
         member_id=member_id,
         epoch=now.epoch,
         interval_ms=interval_ms,

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from automq_broker.groups.modern.base_types import ModernAnswer
-from automq_broker.groups.modern.partitions import Partitions
 from automq_broker.groups.share.record_values import Assignment, Member
 
 
@@ -24,19 +23,6 @@ class ShareHeartbeat:
     zone: str | None = None
     """The zone that the broker found for the client. It serves as the rack of a member that names none."""
     topics: frozenset[str] | None = None
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ShareHeartbeatAnswer(ModernAnswer):
-    """A ShareGroupHeartbeat response, which gives a member its epoch and partition assignment.
-
-    An `assignment` of None means unchanged.
-    """
-
-    member_id: str | None = None
-    epoch: int = 0
-    interval_ms: int = 0
-    assignment: Partitions | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

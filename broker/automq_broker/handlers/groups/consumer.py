@@ -19,10 +19,9 @@ from collections.abc import Awaitable, Iterable
 from automq_broker.groups.consumer.messages import (
     ConsumerGroupView,
     ConsumerHeartbeat,
-    ConsumerHeartbeatAnswer,
     ConsumerMemberView,
 )
-from automq_broker.groups.modern.base_types import JOINS, LEAVES_TEMPORARILY
+from automq_broker.groups.modern.base_types import JOINS, LEAVES_TEMPORARILY, AssignmentAnswer
 from automq_broker.groups.modern.partitions import Partitions
 from automq_broker.handlers.authorization import Operation, authorized_operations, group_named, topic_named
 from automq_broker.handlers.context import RequestContext, has_group_type
@@ -118,7 +117,7 @@ def _heartbeat(
     )
 
 
-def _heartbeat_response(answer: ConsumerHeartbeatAnswer) -> k68.ConsumerGroupHeartbeatResponse:
+def _heartbeat_response(answer: AssignmentAnswer) -> k68.ConsumerGroupHeartbeatResponse:
     rows = None if answer.assignment is None else answer.assignment.items()
     return k68.ConsumerGroupHeartbeatResponse(
         error_code=answer.error,

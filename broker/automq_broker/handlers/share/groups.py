@@ -10,10 +10,10 @@ import asyncio
 
 from automq_broker.concurrency.time_slicer import TimeSlicer
 from automq_broker.groups.coordinator import Decide
-from automq_broker.groups.modern.base_types import JOINS, LEAVES
+from automq_broker.groups.modern.base_types import JOINS, LEAVES, AssignmentAnswer
 from automq_broker.groups.share import assignor, heartbeats
 from automq_broker.groups.share import describe as describing
-from automq_broker.groups.share.messages import ShareGroupView, ShareHeartbeat, ShareHeartbeatAnswer
+from automq_broker.groups.share.messages import ShareGroupView, ShareHeartbeat
 from automq_broker.groups.share.record_values import Assignment, Member
 from automq_broker.handlers.authorization import Operation, authorized_operations, check_topic, group_named
 from automq_broker.handlers.context import RequestContext, ShareServices, has_group_type
@@ -106,7 +106,7 @@ def _check(beat: ShareHeartbeat, context: RequestContext) -> None:
         shares.calls.check_not_changing(beat.group_id)
 
 
-def _heartbeat_response(answer: ShareHeartbeatAnswer) -> k76.ShareGroupHeartbeatResponse:
+def _heartbeat_response(answer: AssignmentAnswer) -> k76.ShareGroupHeartbeatResponse:
     rows = [
         k76.TopicPartitions(topic_id=key, partitions=sorted(each)) for key, each in (answer.assignment or {}).items()
     ]

@@ -16,6 +16,7 @@ from automq_broker.wal.format import BLOCK_HEADER_BYTES, RECORD_HEADER_BYTES
 from automq_broker.wal.recovery import read_superblocks, recover
 from automq_broker.wire import records
 from automq_broker.wire.markers import read_marker
+from fakes.engine.log_figures import log_figures
 from fakes.engine.transactions import NOW, marker
 from fakes.storage.memory_wal import MemoryWal
 from fakes.storage.wal_driver import drive, flush, fresh_writer, header, scan
@@ -110,7 +111,7 @@ class Broker:
         for stream, log in self.logs.items():
             log.check()
             entries, producers = list(self.cache.uncommitted(stream)), log.producers
-            found += [entries, log.statistics(), log.last_stable_offset, producers.transactions.unstable_since_ms]
+            found += [entries, log_figures(log), log.last_stable_offset, producers.transactions.unstable_since_ms]
             found += [producers.active(), [(each.active_ms, list(each.batches())) for each in producers.all()]]
             found += [producers.snapshot(each.last_offset + 1, 0) for each in entries[::-17]]
         return found
