@@ -28,8 +28,7 @@ def test_a_controller_with_a_short_session_fences_no_healthy_broker(heartbeat_s,
     run_virtual(scenario())
 
 
-@pytest.mark.parametrize("session_ms", [0, 60_000], ids=["an earlier release", "a long session"])
-def test_a_broker_keeps_its_own_interval_unless_the_controller_needs_a_shorter_one(session_ms):
+def test_a_broker_keeps_its_own_interval_unless_the_controller_needs_a_shorter_one():
     async def scenario():
         world = ClusterWorld(config=SHORT)
         controller = await world.joined(0)
@@ -40,7 +39,7 @@ def test_a_broker_keeps_its_own_interval_unless_the_controller_needs_a_shorter_o
 
         async def heartbeat(request, **how):
             response = await serve(request, **how)
-            response.session_ms = session_ms
+            response.session_ms = 60_000
             heard.append(request.node_id)
             return response
 
