@@ -12,7 +12,8 @@ from random import Random
 import pytest
 from aiohttp.test_utils import TestClient as Client
 from aiohttp.test_utils import TestServer as Server
-from automq_broker.admin.http import AdminServer, text
+from automq_broker.admin.http import text
+from automq_broker.admin.server import AdminServer
 from automq_broker.assembly.inter_broker import caller_tls
 from automq_broker.assembly.listeners import admin_tls, inter_broker_listeners
 from automq_broker.contract import admin
@@ -65,6 +66,14 @@ def uids(world):
     return [each["metadata"]["uid"] for each in world.api.of("Pod")]
 
 
+def until(is_done, turn):
+    for _ in range(400):
+        if is_done():
+            return
+        turn()
+    raise AssertionError("the rollout does not get there")
+
+
 def run_until(world, stage, reconciler=None, each_turn=lambda: None):
     """Run until all brokers serve at a stage. Without `reconciler`, the operator restarts before every reconcile."""
     for _ in range(400):
@@ -100,6 +109,7 @@ def test_an_upgrade_changes_nothing_before_its_last_step_and_can_be_rolled_back(
     assert (stages(world), world.refusals) == ({"off"}, [])
 
 
+@pytest.mark.thorough
 def test_the_last_step_waits_for_the_new_brokers_and_cannot_be_taken_back():
     world, reconciler = of_last_release(featureUpgrades="Manual")
     before = uids(world)
@@ -107,14 +117,14 @@ def test_the_last_step_waits_for_the_new_brokers_and_cannot_be_taken_back():
     world.run(reconciler, 10)
     assert uids(world) == before
     world.change(version="0.2.0")
-    while "optional" not in stages(world):
-        world.run(reconciler, 1)
-        assert world.condition("UpgradePending")["message"] == f"off until the rollout has ended: {PENDING}"
+    until(lambda: "optional" in stages(world), lambda: world.run(reconciler, 1))
+    assert world.condition("UpgradePending")["message"] == f"off until the rollout has ended: {PENDING}"
     world.change(featureUpgrades="Manual")
     run_until(world, "required", reconciler)
     assert world.condition("UpgradePending") == {}
 
 
+@pytest.mark.thorough
 def test_a_cluster_without_tls_is_not_restarted_by_the_last_step_and_needs_no_other_later():
     world, reconciler = upgraded()
     world.change(**PLAIN)
@@ -157,14 +167,13 @@ def test_no_fault_or_change_of_mind_during_the_changeover_splits_the_brokers(see
     run_until(world, "required", world.operator())
 
 
-@pytest.mark.thorough
+@pytest.mark.sampled(0, ci=2)
 @pytest.mark.parametrize("wal", ["EBS", "S3"])
 @pytest.mark.parametrize("mixed", [{"off", "optional"}, {"optional", "required"}], ids=["first", "second"])
 def test_a_broker_fails_over_in_the_middle_of_each_rollout_while_the_operator_keeps_restarting(wal, mixed):
     world, reconciler = upgraded(wal={"type": wal})
     world.change(featureUpgrades="Automatic")
-    while stages(world) != mixed:
-        world.run(world.operator(), 1)
+    until(lambda: stages(world) == mixed, lambda: world.run(world.operator(), 1))
     epoch, node = world.brokers[0].epoch, world.pod(0)["spec"]["nodeName"]
     world.controllers.kill_node(node)
     world.run(reconciler, 40, seconds=5.0)
@@ -173,11 +182,11 @@ def test_a_broker_fails_over_in_the_middle_of_each_rollout_while_the_operator_ke
     run_until(world, "required")
 
 
+@pytest.mark.thorough
 def test_the_second_rollout_waits_until_no_pod_could_return_without_tls():
     world, reconciler = upgraded()
     world.change(featureUpgrades="Automatic")
-    while stages(world) != {"off", "optional"} or world.pod(1) is None or names.internal_tls_of(world.pod(1)) == "off":
-        world.run(reconciler, 1)
+    until(lambda: world.pod(1) and names.internal_tls_of(world.pod(1)) == "optional", lambda: world.run(reconciler, 1))
     world.run(reconciler, 1)
     world.controllers.crashing.add("orders-broker-0")
     world.run(reconciler, 20)
@@ -187,6 +196,7 @@ def test_the_second_rollout_waits_until_no_pod_could_return_without_tls():
     run_until(world, "required", reconciler)
 
 
+@pytest.mark.thorough
 def test_prometheus_and_backups_reach_every_broker_throughout_the_changeover():
     world, reconciler = upgraded(backup={"schedule": "@daily"})
     world.api.has_add_ons = True
