@@ -174,8 +174,8 @@ def load(platform: Platform, tmp_path: Path) -> Iterator[LoadOn]:
         pytest.skip("only the local cluster is ours: clients outside of it do not reach it")
     begun: list[Load] = []
 
-    def begin(bootstrap: str, *, place: Node = PLACE, rate: float = RATE) -> Load:
-        begun.append(Load(tmp_path / f"load-{len(begun)}", bootstrap, place=place, rate=rate))
+    def begin(bootstrap: str, *, place: Node = PLACE, rate: float = RATE, login: Path | None = None) -> Load:
+        begun.append(Load(tmp_path / f"load-{len(begun)}", bootstrap, place=place, rate=rate, login=login))
         begun[-1].start()
         return begun[-1]
 

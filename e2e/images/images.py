@@ -18,7 +18,7 @@ from e2e.images import buildah
 from e2e.support.paths import CACHE, ROOT
 from e2e.support.progress import say, step
 from tools import compile_modules
-from tools.install import LOCK, requirements
+from tools.install import LOCK
 
 HERE = Path(__file__).resolve().parent
 SUITE = "bookworm"
@@ -96,21 +96,30 @@ def tables() -> Image:
     return _from_dockerfile("tables")
 
 
-def build_options(name: str) -> list[str]:
+def released(name: str, source: Path) -> Image:
+    """Return the broker's or the operator's image of an earlier release, whose files are in `source`.
+
+    Only the upgrade tests build and load it. Its broker is not compiled, which would take minutes.
+    """
+    return _from_dockerfile(name, source)
+
+
+def build_options(name: str, source: Path = ROOT) -> list[str]:
     """Return the options with which a builder makes one of the product's images."""
     extras = [f"--build-arg=EXTRAS={EXTRAS[name]}"] if name == "tables" else []
-    return [f"--file={_dockerfile(name)}", *extras]
+    return [f"--file={source / _dockerfile(name)}", *extras]
 
 
-def _dockerfile(name: str) -> Path:
-    return ROOT / ("Dockerfile.operator" if name == "operator" else "Dockerfile.broker")
+def _dockerfile(name: str) -> str:
+    return "Dockerfile.operator" if name == "operator" else "Dockerfile.broker"
 
 
-def described(name: str) -> Image:
+def described(name: str, source: Path = ROOT) -> Image:
     """Return one of the product's images, whether it is built or not."""
-    content = [_dockerfile(name), *(ROOT / file for file in _BUILD_INPUTS)]
-    content += [path for part in ("broker", "operator") for path in (ROOT / part).rglob("*") if _is_source(path)]
-    return _image(name, digest(ROOT, content, _digest_of_base(BASE_PACKAGES)))
+    content = [source / file for file in (_dockerfile(name), *_BUILD_INPUTS)]
+    content += [path for part in ("broker", "operator") for path in (source / part).rglob("*") if _is_source(path)]
+    tag = digest(source, content, _digest_of_base(BASE_PACKAGES))
+    return _image(name, tag if source == ROOT else f"released-{tag}")
 
 
 def make_environment() -> dict[str, str]:
@@ -140,18 +149,20 @@ def seaweedfs() -> Image:
     return image
 
 
-def _from_dockerfile(name: str) -> Image:
-    image = described(name)
-    with building(image.archive.parent, f"the {name} image from {_dockerfile(name).name}") as folder:
+def _from_dockerfile(name: str, source: Path = ROOT) -> Image:
+    image, is_released = described(name, source), source != ROOT
+    with building(image.archive.parent, f"the {name} image from {source / _dockerfile(name)}") as folder:
         if folder:
-            options = [f"--build-arg=BASE_IMAGE={_base()}", f"--volume={wheels(name)}:/wheels:ro", _compile_cache()]
+            options = [f"--build-arg=BASE_IMAGE={_base()}", f"--volume={wheels(name, source)}:/wheels:ro"]
+            options.append("--build-arg=COMPILE=false" if is_released else _compile_cache())
             options.append("--layers")  # the dependencies are installed again only when requirements.txt changes
             offline = ["--build-arg=PIP_NO_INDEX=1", "--build-arg=PIP_FIND_LINKS=/wheels"]
-            say(buildah.buildah("build", *options, *offline, *build_options(name), "--tag", image.name, ROOT))
-            if name == "broker":
+            say(buildah.buildah("build", *options, *offline, *build_options(name, source), "--tag", image.name, source))
+            if name == "broker" and not is_released:
                 _run_python(image.name, _EXPECT_COMPILED)
             buildah.save(image.name, folder / image.archive.name)
-            buildah.buildah("tag", image.name, f"automq.e2e/{name}:layers")  # keeps the layers for the next build
+            if not is_released:
+                buildah.buildah("tag", image.name, f"automq.e2e/{name}:layers")  # keeps the layers for the next build
             buildah.buildah("rmi", image.name)
     return image
 
@@ -171,23 +182,25 @@ def _run_python(image: str, code: str) -> None:
         buildah.buildah("rm", container)
 
 
-def wheels(name: str) -> Path:
+def wheels(name: str, source: Path = ROOT) -> Path:
     """Download the wheels that this image's build installs, because the build has no package index."""
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
-    wanted = [*project["dependency-groups"]["install"], *requirements([*EXTRAS[name].split(","), "compile"])]
-    target = CACHE / "wheels" / digest(ROOT, [LOCK], PYTHON_VERSION, *wanted)
+    project, lock = tomllib.loads((source / "pyproject.toml").read_text()), source / LOCK.name
+    wanted = [*project["dependency-groups"]["install"], *project["project"]["dependencies"]]
+    for extra in (*EXTRAS[name].split(","), "compile"):
+        wanted += project["project"]["optional-dependencies"][extra]
+    target = CACHE / "wheels" / digest(source, [lock], PYTHON_VERSION, *wanted)
     with building(target, f"the wheels of the {name} image") as folder:
         if folder:
-            _download(wanted, folder)
+            _download(wanted, lock, folder)
     return target
 
 
-def _download(wanted: list[str], folder: Path) -> None:
+def _download(wanted: list[str], lock: Path, folder: Path) -> None:
     """Run pip in the images' Python, because it evaluates the lock's markers for the interpreter that it runs in."""
     with TemporaryDirectory(dir=CACHE) as scratch:
         _install_python(Path(scratch, "python"))
         pip = [sys.executable, "-m", "pip", f"--python={scratch}/python/bin/python", "download", "--quiet"]
-        subprocess.run([*pip, "--only-binary=:all:", f"--dest={folder}", f"--constraint={LOCK}", *wanted], check=True)
+        subprocess.run([*pip, "--only-binary=:all:", f"--dest={folder}", f"--constraint={lock}", *wanted], check=True)
 
 
 def _base() -> str:

@@ -13,9 +13,6 @@ from e2e.support.platform import Platform
 
 OPERATOR = ROOT / "charts" / "automq-operator"
 CLUSTER = ROOT / "charts" / "automq-cluster"
-RELEASED_OPERATOR = ROOT / "e2e" / "charts" / "automq-operator.tgz"
-RELEASED_CLUSTER = ROOT / "e2e" / "charts" / "automq-cluster.tgz"
-"""The charts of the last release (304ba549), from `helm package`."""
 CALL_SECONDS = 180.0
 
 Values = dict[str, Any]

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Protocol
 
 from chaos.checker import check
+from chaos.clients import PROPERTIES
 from chaos.figures import answers, recovery_s, stall_s
 from chaos.history import History, Polled, Role, load
 from fakes.processes.child_process import ChildProcess
@@ -57,11 +58,14 @@ class NewProducers:
 class Load:
     """Two idempotent producers, a reader and a consumer group of two. `judge` stops them and checks their histories."""
 
-    def __init__(self, folder: Path, bootstrap: str, *, place: Node = PLACE, rate: float = RATE) -> None:
+    def __init__(
+        self, folder: Path, bootstrap: str, *, place: Node = PLACE, rate: float = RATE, login: Path | None = None
+    ) -> None:
         self._folder = folder
         self.bootstrap = bootstrap
         self._place = place
         self._rate = rate
+        self._login = login
         self._added = 0
         self._filled = 0
         self._others: list[ChildProcess] = []
@@ -80,6 +84,7 @@ class Load:
     def create_topic(self, name: str) -> None:
         """Create a topic of PARTITIONS, unless it exists."""
         options = ["--partitions", str(PARTITIONS), "--if-not-exists", "--bootstrap-server", self.bootstrap]
+        options += ["--command-config", str(self._login)] if self._login else []
         self._waited("topic", [*_MODULE, "automq_broker", "topic", "create", name, *options], seconds=60)
 
     def fill(self, mebibytes: int, *, broker: int) -> None:
@@ -225,7 +230,7 @@ class Load:
         return ChildProcess(
             [*inside, "sh", "-c", _IN_PLACE, str(names), *command],
             log_path=self._folder / f"{name}.log",
-            environment={"PYTHONPATH": f"{ROOT}:{ROOT / 'tests'}"},
+            environment={"PYTHONPATH": f"{ROOT}:{ROOT / 'tests'}", PROPERTIES: str(self._login or "")},
         )
 
 
@@ -235,5 +240,8 @@ _MODULE = (sys.executable, "-m")
 class LoadOn(Protocol):
     """The type of the `load` fixture in e2e/conftest.py."""
 
-    def __call__(self, bootstrap: str, *, place: Node = PLACE, rate: float = RATE) -> Load:
-        """Start the clients in the network of the node `place`. Each producer sends `rate` records a second."""
+    def __call__(self, bootstrap: str, *, place: Node = PLACE, rate: float = RATE, login: Path | None = None) -> Load:
+        """Start the clients in the network of the node `place`. Each producer sends `rate` records a second.
+
+        `login` is a file with the properties for TLS and SASL.
+        """

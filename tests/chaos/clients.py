@@ -42,6 +42,9 @@ _NUMBER_WIDTH = 20
 SHORT_TIMEOUTS: Final = "CHAOS_SHORT_TIMEOUTS"
 """The environment variable that gives clients the timeouts which the manual recommends for brokers that fall silent."""
 
+PROPERTIES: Final = "CHAOS_PROPERTIES"
+"""The environment variable that names a file with more properties for librdkafka, such as a login, as `key=value` lines."""
+
 _COMMON: Final[dict[str, Any]] = {
     "reconnect.backoff.ms": 20,
     "reconnect.backoff.max.ms": 500,
@@ -51,6 +54,8 @@ _COMMON: Final[dict[str, Any]] = {
 }
 if os.environ.get(SHORT_TIMEOUTS):
     _COMMON.update({"socket.timeout.ms": 10_000, "socket.connection.setup.timeout.ms": 5_000})
+if _path := os.environ.get(PROPERTIES):
+    _COMMON.update(line.partition("=")[::2] for line in Path(_path).read_text().splitlines())
 
 
 def encode_value(value: int) -> bytes:

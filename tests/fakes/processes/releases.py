@@ -11,9 +11,14 @@ LAST_RELEASE = "304ba549"
 
 def sources_of(commit: str, directory: Path) -> Path:
     """Unpack a release's broker package below `directory`, and return the path from which it is imported."""
+    unpack(commit, directory, "broker")
+    return directory / "broker"
+
+
+def unpack(commit: str, directory: Path, *paths: str) -> None:
+    """Unpack these paths of a release into `directory`, or all its files if none is given."""
     checkout = Path(__file__).parents[3]
-    archive = subprocess.run(["git", "archive", commit, "broker"], cwd=checkout, capture_output=True, check=False)
+    archive = subprocess.run(["git", "archive", commit, *paths], cwd=checkout, capture_output=True, check=False)
     if archive.returncode:
         skip_unless_on_github(f"the history of this checkout lacks {commit}")
     subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
-    return directory / "broker"
