@@ -160,6 +160,13 @@ def test_the_event_of_a_step_depends_on_its_outcome_and_not_on_its_words():
     assert (done.event, failed.event) == ("StartingBroker", "StepFailed")
 
 
+def test_a_conflict_posts_a_warning_only_if_the_next_attempt_fails_too():
+    world, step, changes = FakeCluster.of(3).world(), StartBroker(node_id=1, reason="it is down"), Changes()
+    conflict = {step: StepFailure(kube.ConflictError.reason, "it has changed since it was read")}
+    lines = [changes.of(world, Plan(steps=(step,)), each) for each in (conflict, {}, conflict, conflict)]
+    assert [line.event for (line,) in lines] == [None, "StartingBroker", None, "StepFailed"]
+
+
 def test_kubernetes_gets_the_reason_the_type_and_the_stage_label():
     world, reconciler = running()
     world.controllers.kill_node(lost := node_of(world, 1))

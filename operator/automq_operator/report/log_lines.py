@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from automq_operator.decide.model import Deferral, Plan
 from automq_operator.event_reasons import EventReason, Severity
+from automq_operator.kube import ConflictError
 from automq_operator.persisted_state import Recovery, RecoveryKey, Stage
 from automq_operator.steps import Step, StepFailure
 from automq_operator.world import World
@@ -38,6 +39,7 @@ class Changes:
         """The recoveries that were in progress in the previous plan; None before the first plan."""
         self._broken = ""
         self._lasting: set[Step] = set()
+        self._failed: set[Step] = set()
 
     def of(self, world: World, planned: Plan, failures: Mapping[Step, StepFailure]) -> list[Line]:
         """Return the lines for what is new in this plan. With empty `failures`, it can be called before the steps run."""
@@ -48,9 +50,13 @@ class Changes:
         for step in planned.steps:
             text = f"{describe(step)}: {step.reason}"
             if step in failures:
-                lines.append(Line(EventReason.STEP_FAILED, f"{text} -- not done: {failures[step].message}"))
+                # Kubernetes' own controllers write the same objects, so a single conflict is no cause for a warning.
+                is_usual = failures[step].reason == ConflictError.reason and step not in self._failed
+                event = None if is_usual else EventReason.STEP_FAILED
+                lines.append(Line(event, f"{text} -- not done: {failures[step].message}"))
             elif step not in self._lasting:
                 lines.append(Line(step.TYPE.event, text))
+        self._failed = set(failures)
         self._lasting = {step for step in planned.steps if step.TYPE.is_lasting}
         return lines + [
             Line(each.report.event, f"{each.subject}: {each.reason}") for each in new if each not in covered
