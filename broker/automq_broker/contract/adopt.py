@@ -92,6 +92,3 @@ class AdoptReport(BaseModel):
             named += 1
         left = self.streams_unnamed + len(rows) - named
         return bare.model_copy(update={"streams": self.streams[:named], "streams_unnamed": left}).model_dump_json()
-
-
-__all__ = ["EXIT_CODES", "TERMINATION_MESSAGE_BYTES_MAX", "AdoptOutcome", "AdoptReport", "AdoptedStream"]

@@ -34,15 +34,3 @@ def cpu_seconds(*, bytes_in: float, batches_in: float, bytes_out: float = 0.0, b
     for_bytes = (bytes_in * CPU_S_PER_PRODUCED_GB + bytes_out * CPU_S_PER_READ_GB) / 1e9
     for_batches = (batches_in * CPU_US_PER_PRODUCED_BATCH + batches_out * CPU_US_PER_READ_BATCH) / 1e6
     return for_bytes + for_batches
-
-
-__all__ = [
-    "BATCH_BYTES_MIN",
-    "BROKER_CORES",
-    "CPU_S_PER_PRODUCED_GB",
-    "CPU_S_PER_READ_GB",
-    "CPU_US_PER_PRODUCED_BATCH",
-    "CPU_US_PER_READ_BATCH",
-    "DEFAULT_BATCH_BYTES",
-    "cpu_seconds",
-]

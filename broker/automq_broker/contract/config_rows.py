@@ -72,6 +72,3 @@ class ConfigRow:
     allowed: str = ""
     synonyms: tuple[ConfigSynonym, ...] = ()
     is_used: bool = True
-
-
-__all__ = ["ConfigRow", "ConfigSource", "ConfigSynonym", "ConfigType"]

@@ -26,6 +26,3 @@ class WalKind(StrEnum):
 
     DISK = "disk"
     BUCKET = "bucket"
-
-
-__all__ = ["DEFAULT_CONFIG", "FEATURE", "INTERNAL_CONFIG", "TOPIC_CONFIG", "WAL_SETTING", "Durability", "WalKind"]

@@ -54,15 +54,3 @@ def replication_warning(replication_factor: int, wanted: Durability) -> str:
         f"replication factor {replication_factor} makes no copies, and a zonal topic loses its newest records with "
         f"their zone. To prevent that, set {TOPIC_CONFIG}={Durability.REGIONAL}: see docs/concepts/durability.md"
     )
-
-
-__all__ = [
-    "EFFECTIVE_ENTRY",
-    "ENTRIES",
-    "PENDING_ENTRY",
-    "READ_ONLY_ENTRIES",
-    "from_entries",
-    "meaning",
-    "replication_warning",
-    "to_entries",
-]

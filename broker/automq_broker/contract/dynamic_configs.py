@@ -43,5 +43,3 @@ DYNAMIC_CONFIGS: Final = frozenset(
         "min.insync.replicas",
     }
 )
-
-__all__ = ["DYNAMIC_CONFIGS", "ERASURE_DEADLINE_CONFIG"]

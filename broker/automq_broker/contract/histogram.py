@@ -33,6 +33,3 @@ class Histogram:
     def distribution(self) -> Distribution:
         """Return an immutable snapshot."""
         return Distribution(self.bounds, tuple(self.counts), self.sum)
-
-
-__all__ = ["SECONDS", "Histogram"]

@@ -23,6 +23,3 @@ def release_effect(expiry: TopicExpiry) -> str:
     count = f"up to {expiry.records} records" if expiry.records else "no record now"
     compaction = " Compaction removes the older values of each key." if expiry.is_compacted else ""
     return f"Retention deletes {count}.{compaction}"
-
-
-__all__ = ["EXPIRY", "PREFIX", "SET_HOLD", "release_effect"]

@@ -41,6 +41,3 @@ def _is_address(name: str) -> bool:
     except ValueError:
         return False
     return True
-
-
-__all__ = ["FOREIGN_HOST", "is_foreign_host", "is_loopback"]

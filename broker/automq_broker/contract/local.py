@@ -41,15 +41,3 @@ class LocalCluster(BaseModel):
 
     token_file: str
     """Path of the file with the admin token."""
-
-
-__all__ = [
-    "CLUSTER_FILE",
-    "DEFAULT_ADMIN_URL",
-    "LINK_TOKEN_FILE",
-    "TOKEN_FILE",
-    "UP_LOCK_FILE",
-    "LocalCluster",
-    "broker_directory",
-    "properties_file",
-]

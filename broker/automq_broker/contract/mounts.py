@@ -60,6 +60,3 @@ def storage_warning(what: str, path: str | Path) -> str | None:
     else:
         return None
     return f"{what} {path} is on {mount.kind}, {risk}"
-
-
-__all__ = ["Mount", "mount_of", "storage_warning"]

@@ -28,6 +28,3 @@ def volume_id(*, pv_uid: str, driver: str, handle: str) -> str:
     a ConfigMap has little room for each broker.
     """
     return f"{pv_uid}/{hashlib.sha256(f'{driver}^{handle}'.encode()).hexdigest()[:16]}"
-
-
-__all__ = ["CONFIG_DIR", "FILE_PREFIX", "durability_file_name", "file_name", "volume_id"]

@@ -31,6 +31,3 @@ def private_file_mode(directory: Path) -> int:
     """
     is_for_other_user = os.geteuid() == 0 and directory.stat().st_uid != 0
     return 0o666 if is_for_other_user else 0o666 & private_directory_mode(directory)
-
-
-__all__ = ["make_private_directory", "private_directory_mode", "private_file_mode"]

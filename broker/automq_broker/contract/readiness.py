@@ -13,6 +13,3 @@ STOPPING: Final = "stopping"
 def is_trouble(said: str) -> bool:
     """Whether a /readyz text reports a local problem, which the metadata does not show."""
     return not said.startswith((OK, STARTING, STOPPING))
-
-
-__all__ = ["OK", "STARTING", "STOPPING", "is_trouble"]

@@ -37,6 +37,3 @@ def is_forced(received: Sequence[tuple[signal.Signals, float]]) -> bool:
         return False
     first, first_at = requested[0]
     return any(which != first or at - first_at > ECHO_S for which, at in requested)
-
-
-__all__ = ["ECHO_S", "end_on_sigterm_as_init", "heard", "is_forced"]

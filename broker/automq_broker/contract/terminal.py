@@ -34,6 +34,3 @@ def shell_word(word: str) -> str:
     # No argument can contain NUL. The shell would cut the word there, and the command would act on another name.
     data = word.replace("\0", printable("\0")).encode(errors="surrogateescape")
     return "$'" + "".join(chr(each) if bytes([each]).isalnum() else f"\\x{each:02x}" for each in data) + "'"
-
-
-__all__ = ["printable", "shell_command", "shell_word"]

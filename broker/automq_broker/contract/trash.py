@@ -10,5 +10,3 @@ HOLD_CONFIG: Final = "automq.retention.hold"
 """The hidden topic config that pauses retention and the log cleaner after a restore. Its value is the restore's time in ms."""
 DEFAULT_RETENTION_MS: Final = 24 * 3_600_000
 """The trash's retention, unless RETENTION_CONFIG sets another."""
-
-__all__ = ["DEFAULT_RETENTION_MS", "HOLD_CONFIG", "PROTECTION_CONFIG", "RETENTION_CONFIG"]

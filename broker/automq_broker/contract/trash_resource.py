@@ -40,6 +40,3 @@ def client_advice(old_name: str, name: str) -> str:
 def parse_entry(name: str, value: str | None) -> TrashedTopic | None:
     """Return the topic in an entry of DescribeConfigs, or None if the entry is not about a topic."""
     return None if name == RETENTION_CONFIG or value is None else TrashedTopic.model_validate_json(value)
-
-
-__all__ = ["HOLD_MEANING", "PREFIX", "PURGE", "RELEASE", "RESTORE", "client_advice", "parse_entry"]

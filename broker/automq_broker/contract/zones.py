@@ -135,14 +135,3 @@ def _merged(networks: Iterable[Network]) -> list[Network]:
 
 def _number(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> int:
     return int(address) + (_IPV4_BASE if address.version == 4 else 0)
-
-
-__all__ = [
-    "ZONE_HINT_KEY",
-    "ZONE_MAP_BYTES_MAX",
-    "ZONE_MAP_CONFIG",
-    "ZoneMap",
-    "format_zone_map",
-    "parse_zone_map",
-    "zone_hint",
-]

@@ -181,26 +181,3 @@ class Swept(Answer):
     live_objects: int
     deleted: int = Field(description="Number of orphans deleted: all or none.")
     held_back: str = Field(description="Why the orphans were kept. Empty if they were not.")
-
-
-__all__ = [
-    "BalanceMove",
-    "BalanceRequest",
-    "Balanced",
-    "ClusterStopping",
-    "ConfigName",
-    "ConfigValue",
-    "Configs",
-    "ConfigsRequest",
-    "DrainRequest",
-    "Drained",
-    "Features",
-    "FeaturesRequest",
-    "ForgetRequest",
-    "Forgotten",
-    "NotMoved",
-    "ScalingRequest",
-    "StopClusterRequest",
-    "SweepRequest",
-    "Swept",
-]

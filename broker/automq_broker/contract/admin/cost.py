@@ -227,24 +227,3 @@ class Cost(Answer):
     zone_clients: tuple[ZoneClientCost, ...] = Field(
         default=(), description="Cost between zones by client, most expensive first."
     )
-
-
-__all__ = [
-    "Bill",
-    "BillLine",
-    "Cost",
-    "CostCategory",
-    "CostClaim",
-    "Figure",
-    "FigureInput",
-    "PoolUsage",
-    "TopicCost",
-    "TopicUsage",
-    "Usage",
-    "ZoneClientCost",
-    "ZoneClientUsage",
-    "ZoneRates",
-    "ZoneTopicCost",
-    "ZoneTopicUsage",
-    "ZoneTraffic",
-]

@@ -91,15 +91,3 @@ class Done(Answer):
 
     node_id: int
     status: BrokerStatus
-
-
-__all__ = [
-    "AcceptWalLossRequest",
-    "AdoptDoneRequest",
-    "Done",
-    "FenceRequest",
-    "LostBehind",
-    "RescueGranted",
-    "RescueRequest",
-    "WalLossAccepted",
-]

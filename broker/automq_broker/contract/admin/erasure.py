@@ -29,6 +29,3 @@ class Erasure(Answer):
     trashed_topics: int = Field(description="Topics that were in the trash at the start, and are not erased.")
     trashed_names: tuple[str, ...] = Field(description="The names of the first five.")
     points: tuple[int, ...] = Field(default=(), description="Restore points that may keep deleted records.")
-
-
-__all__ = ["EraseRequest", "Erasure"]

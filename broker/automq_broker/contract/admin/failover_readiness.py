@@ -33,13 +33,3 @@ class FailoverReadinessNoted(Answer):
     """The response to a report of failover readiness."""
 
     kept_seconds: int = Field(description="Seconds after which the broker drops the report, unless it is repeated.")
-
-
-__all__ = [
-    "GAPS_MAX",
-    "GAP_MESSAGE_MAX",
-    "REPORT_KEPT_S",
-    "FailoverGap",
-    "FailoverReadinessNoted",
-    "FailoverReadinessRequest",
-]

@@ -68,16 +68,3 @@ class PointDeleted(Answer):
     """The response to the deletion of a restore point."""
 
     is_changed: bool = Field(description="False if the cluster had no such point.")
-
-
-__all__ = [
-    "DEFAULT_KEEP_MS",
-    "KEEP_MS_MAX",
-    "DeletePointRequest",
-    "KeepPointRequest",
-    "PointDeleted",
-    "PointTaken",
-    "Points",
-    "RestorePoint",
-    "TakePointRequest",
-]

@@ -48,18 +48,3 @@ class Refusal(Answer):
         f"{POLICY_VIOLATION}: a topic policy or deletion protection forbids the change."
     )
     message: str = Field(description="What is wrong and what to do.")
-
-
-__all__ = [
-    "LINKED",
-    "LINK_TOKEN_NEEDED",
-    "NAME_TAKEN",
-    "NOT_IN_TRASH",
-    "POLICY_VIOLATION",
-    "READ_ONLY",
-    "TOO_MANY_POINTS",
-    "UNKNOWN_BROKER",
-    "UNKNOWN_LINK",
-    "UNKNOWN_POINT",
-    "Refusal",
-]

@@ -49,6 +49,3 @@ class ClusterHolds(Answer):
     """The holds that remain."""
 
     holds: tuple[str, ...]
-
-
-__all__ = ["ClusterHolds", "ReleaseClusterHoldsRequest", "ReleaseEffects", "RestoredFrom", "TopicExpiry"]

@@ -24,6 +24,3 @@ class Tables(Answer):
         default=None,
         description="If set, the page is empty, and only this broker has the reports: it coordinates the worker's group.",
     )
-
-
-__all__ = ["Table", "Tables"]

@@ -83,18 +83,3 @@ class TopicPolicies(Answer):
     """The cluster's topic policies, sorted by prefix and owner."""
 
     policies: tuple[TopicPolicy, ...]
-
-
-__all__ = [
-    "OPERATOR",
-    "OWNER_PATTERN",
-    "POLICIES_MAX",
-    "PREFIX_PATTERN",
-    "VIOLATIONS_LISTED",
-    "PolicyViolation",
-    "TopicPolicies",
-    "TopicPoliciesChanged",
-    "TopicPoliciesRequest",
-    "TopicPolicy",
-    "WantedTopicPolicy",
-]

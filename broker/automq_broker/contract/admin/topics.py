@@ -88,6 +88,3 @@ class TopicsChanged(Answer):
 
     refused: dict[UUID, str] = Field(description="The reason for each rejected change, by topic id.")
     refusals: dict[UUID, Refusal] = Field(description="The same reasons with their codes.")
-
-
-__all__ = ["NewTopic", "Topic", "TopicChange", "Topics", "TopicsChanged", "TopicsRequest"]

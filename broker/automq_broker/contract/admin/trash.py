@@ -66,6 +66,3 @@ class TrashChanged(Answer):
     """The response to a purge, or to the release of a hold."""
 
     is_changed: bool = Field(description="False if the topic was already gone, or had no hold.")
-
-
-__all__ = ["PurgeRequest", "ReleaseHoldRequest", "RestoreRequest", "Restored", "Trash", "TrashChanged", "TrashedTopic"]

@@ -127,6 +127,3 @@ class UsersChanged(Answer):
 
     results: tuple[UserResult, ...]
     owners: dict[str, str] = Field(description="User name by owner.")
-
-
-__all__ = ["Credential", "Rule", "UserResult", "UsersChanged", "UsersRequest", "WantedUser"]

@@ -76,28 +76,3 @@ class Problem(Answer):
         description="A fixed word that narrows the status down, or empty: LinkTokenNeeded, NameTaken, "
         "NotInTrash, ReadOnly, TooManyPoints, UnknownBroker, UnknownLink or UnknownPoint.",
     )
-
-
-__all__ = [
-    "BODY_BYTES_MAX",
-    "CONFIGS_MAX",
-    "CONFIG_VALUE_MAX",
-    "COUNT_MAX",
-    "EPOCH_MAX",
-    "NODE_ID_MAX",
-    "PAGE_ROWS_MAX",
-    "PARTITIONS_MAX",
-    "PREFIX",
-    "PROBLEM_TYPE",
-    "STOP_SECONDS_MAX",
-    "TOPICS_MAX",
-    "Answer",
-    "CountField",
-    "EpochField",
-    "IterationsField",
-    "NodeIdField",
-    "PartitionsField",
-    "Problem",
-    "Question",
-    "SecondsField",
-]

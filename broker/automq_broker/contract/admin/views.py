@@ -273,34 +273,3 @@ class Decisions(Answer):
     """
 
     decisions: tuple[Decision, ...]
-
-
-__all__ = [
-    "DURABILITY",
-    "FAILOVER_REPORTS",
-    "OPTIONAL_TLS",
-    "POLICIES",
-    "RELAY",
-    "SCHEMA_REGISTRY",
-    "TOPIC_TRASH",
-    "ZONE_MAP",
-    "Broker",
-    "BrokerStatus",
-    "Brokers",
-    "Cluster",
-    "ClusterDurability",
-    "Controller",
-    "Decision",
-    "Decisions",
-    "Endpoint",
-    "Load",
-    "Move",
-    "MoveStage",
-    "Moves",
-    "Partition",
-    "Partitions",
-    "Recoveries",
-    "Recovery",
-    "ServiceAccountLogin",
-    "TopicDurability",
-]
