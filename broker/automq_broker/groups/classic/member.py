@@ -1,58 +1,35 @@
 """A member of a classic group: its protocols, assignment and waiting requests."""
 
+from dataclasses import dataclass
+
 from automq_broker.groups.messages import DescribedMember, JoinRequest, Protocol
 from automq_broker.groups.record_values import MemberValue
 from automq_broker.kernel.state_machine import Token
 
 
+@dataclass(slots=True, kw_only=True, eq=False)
 class Member:
     """A member of a classic group, with its client, timeouts, supported assignment strategies and assignment.
 
     `join_token` and `sync_token` are set while it waits for that response.
     """
 
-    __slots__ = (
-        "assignment",
-        "client_host",
-        "client_id",
-        "instance_id",
-        "is_new",
-        "join_token",
-        "member_id",
-        "protocols",
-        "rebalance_timeout_ms",
-        "session_timeout_ms",
-        "sync_token",
-    )
-
-    def __init__(
-        self,
-        *,
-        member_id: str,
-        instance_id: str | None,
-        client_id: str,
-        client_host: str,
-        session_timeout_ms: int,
-        rebalance_timeout_ms: int,
-        protocols: tuple[Protocol, ...],
-        assignment: bytes = b"",
-    ) -> None:
-        self.member_id = member_id
-        self.instance_id = instance_id
-        self.client_id = client_id
-        self.client_host = client_host
-        self.session_timeout_ms = session_timeout_ms
-        self.rebalance_timeout_ms = rebalance_timeout_ms
-        self.protocols = protocols
-        self.assignment = assignment
-        self.is_new = False
-        self.join_token: Token | None = None
-        self.sync_token: Token | None = None
+    member_id: str
+    instance_id: str | None
+    client_id: str
+    client_host: str
+    session_timeout_ms: int
+    rebalance_timeout_ms: int
+    protocols: tuple[Protocol, ...]
+    assignment: bytes = b""
+    is_new: bool = False
+    join_token: Token | None = None
+    sync_token: Token | None = None
 
     @classmethod
     def joining(cls, request: JoinRequest, member_id: str) -> "Member":
         """Create a new member from its join request."""
-        member = cls(
+        return cls(
             member_id=member_id,
             instance_id=request.instance_id,
             client_id=request.client_id,
@@ -60,9 +37,8 @@ class Member:
             session_timeout_ms=request.session_timeout_ms,
             rebalance_timeout_ms=request.rebalance_timeout_ms,
             protocols=request.protocols,
+            is_new=True,
         )
-        member.is_new = True
-        return member
 
     @classmethod
     def loaded(cls, value: MemberValue, protocol_name: str | None) -> "Member":
