@@ -205,6 +205,12 @@ class Condition(_Part):
     """When the status last changed."""
 
 
+_Conditions = Annotated[
+    list[Condition],
+    Field(json_schema_extra={"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"]}),
+]
+
+
 class AutoMQClusterStatus(_Part):
     """The observed state of an AutoMQCluster."""
 
@@ -252,10 +258,7 @@ class AutoMQClusterStatus(_Part):
     """Actions that the operator has deferred, with the reasons."""
     memory: Annotated[dict[str, Any], Field(json_schema_extra={"x-kubernetes-preserve-unknown-fields": True})] = {}
     """Internal state that the operator persists across its own restarts."""
-    conditions: Annotated[
-        list[Condition],
-        Field(json_schema_extra={"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"]}),
-    ] = []
+    conditions: _Conditions = []
     """Always present: Ready, Progressing, Degraded, WALRecovered, ScalingLimited, ReconciliationPaused and Available.
 
     Present only while true: ZoneUnreachable, FencingPending, NodeOutOfService, WALUnavailable, WALRetained,
@@ -340,10 +343,7 @@ class AutoMQTopicStatus(_Part):
     """The progress of spec.restoreFrom."""
     held_since: str | None = None
     """When the topic was restored. Retention and compaction are paused until the hold is released."""
-    conditions: Annotated[
-        list[Condition],
-        Field(json_schema_extra={"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"]}),
-    ] = []
+    conditions: _Conditions = []
     """The Ready condition says whether the topic matches the spec, and why if it does not."""
 
 
@@ -356,10 +356,7 @@ class AutoMQUserStatus(_Part):
     """The name with which the user authenticates."""
     secret: str = ""
     """Name of the Secret with the client's credentials and settings."""
-    conditions: Annotated[
-        list[Condition],
-        Field(json_schema_extra={"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"]}),
-    ] = []
+    conditions: _Conditions = []
     """The Ready condition says whether the user can authenticate and has the ACLs in the spec, and why if not."""
 
 
@@ -427,10 +424,7 @@ class AutoMQLinkStatus(_Part):
     """Topics that have failed or cannot be copied, up to 100."""
     promoted: list[str] = []
     """The topics of spec.promote that have been promoted. The operator promotes each topic only once."""
-    conditions: Annotated[
-        list[Condition],
-        Field(json_schema_extra={"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"]}),
-    ] = []
+    conditions: _Conditions = []
     """Ready is always present. An existing link also has SourceReachable and CaughtUp.
 
     Promoted is present if spec.promote names a topic, and StrayWrites only while it is true.

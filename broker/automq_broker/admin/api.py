@@ -59,8 +59,6 @@ from automq_broker.wire.codes import ErrorCode
 
 T = TypeVar("T")
 
-Work = Callable[[Request], admin.Answer | Awaitable[admin.Answer]]
-
 
 class ClusterApi:
     """Serves the admin API under /v1 from this broker's metadata. Returns 503 until `serve` is called."""

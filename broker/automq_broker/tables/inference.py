@@ -5,7 +5,7 @@ import re
 from datetime import datetime
 from typing import Any, Final
 
-from automq_broker.tables.rows.json_parser import Number
+from automq_broker.tables.rows.json_parser import TYPE_NAMES, Number
 
 LEVELS_MAX: Final = 20
 """Deeper values become text. A table has room for 30 levels."""
@@ -17,15 +17,6 @@ _FORMATS: Final = {
     "date": re.compile(r"\d{4}-\d\d-\d\d", re.ASCII),
     "date-time": re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d(:?\d\d)?)", re.ASCII),
     "date-time-local": re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?", re.ASCII),
-}
-_TYPES: Final = {
-    str: "string",
-    bool: "boolean",
-    int: "integer",
-    float: "number",
-    Number: "number",
-    list: "array",
-    dict: "object",
 }
 
 
@@ -65,7 +56,7 @@ def _schema(given: list[Any], level: int) -> dict[str, Any]:
     values = [each for each in given if each is not None]
     if all(type(each) in (str, bool) or _is_nan(each) for each in values) and not all(map(_is_nan, values)):
         values = [each for each in values if not _is_nan(each)]  # pandas writes NaN for a missing value
-    kinds = {_TYPES[type(each)] for each in values}
+    kinds = {TYPE_NAMES[type(each)] for each in values}
     kinds -= {"integer"} if "number" in kinds else set()
     if level >= LEVELS_MAX:
         return {}

@@ -7,7 +7,7 @@ import click
 from automq_broker.commands.cluster.erase import erase
 from automq_broker.commands.cluster.options import DEGRADED, client_options, show, table
 from automq_broker.commands.cluster.release_holds import release_holds
-from automq_broker.commands.cluster.wal_loss import accept_wal_loss
+from automq_broker.commands.cluster.wal_loss import accept_wal_loss, broker_with_id
 from automq_broker.commands.common.admin_client import AdminClient
 from automq_broker.commands.common.output import confirm, console, echo, size_text
 from automq_broker.contract import admin
@@ -202,11 +202,7 @@ def sweep_orphans(client: AdminClient, as_json: bool, is_dry_run: bool, yes: boo
 
 
 def _broker(client: AdminClient, node: int) -> admin.Broker:
-    found = client.send_request(admin.BROKERS, admin.Brokers).brokers
-    broker = next((each for each in found if each.node_id == node), None)
-    if broker is None:
-        raise Refused(f"no broker {node} is registered")
-    return broker
+    return broker_with_id(client.send_request(admin.BROKERS, admin.Brokers).brokers, node)
 
 
 @click.command(

@@ -60,7 +60,7 @@ def accept_wal_loss(
     if (node is None) == (zone is None):
         raise click.UsageError("give either NODE or --zone")
     known = _brokers(client, node)
-    chosen = _in_zone(known, zone) if zone is not None else [_with_id(known, node)]
+    chosen = _in_zone(known, zone) if zone is not None else [broker_with_id(known, node)]
     if not yes:
         _show_what_is_lost(client, chosen)
     echo(_WARNING, err=True)
@@ -88,7 +88,8 @@ def _brokers(client: AdminClient, node: int | None) -> Sequence[admin.Broker]:
         ) from error
 
 
-def _with_id(known: Sequence[admin.Broker], node: int | None) -> admin.Broker:
+def broker_with_id(known: Sequence[admin.Broker], node: int | None) -> admin.Broker:
+    """Return the broker that has this node id. Raises Refused."""
     broker = next((each for each in known if each.node_id == node), None)
     if broker is None:
         raise Refused(f"no broker {node} is registered")

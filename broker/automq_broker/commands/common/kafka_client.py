@@ -136,6 +136,14 @@ class Cluster:
         return causes.get(library().KafkaError._TRANSPORT, doubt)
 
 
+command_config_option = click.option(
+    "--command-config",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="Client properties file, for TLS and SASL settings.",
+)
+
+
 def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add --bootstrap-server and --command-config to a command, which receives `cluster` instead."""
 
@@ -146,12 +154,7 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
         show_default=f"{DEFAULT_BOOTSTRAP}, plus the other brokers of an `automq up` on ./data",
         help="Comma-separated broker addresses.",
     )
-    @click.option(
-        "--command-config",
-        metavar="FILE",
-        type=click.Path(path_type=Path),
-        help="Client properties file, for TLS and SASL settings.",
-    )
+    @command_config_option
     @wraps(command)
     def with_cluster(*, bootstrap_server: str, command_config: Path | None, **options: Any) -> Any:
         return command(cluster=cluster_of(bootstrap_server, command_config), **options)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import click
 
-from automq_broker.commands.common.kafka_client import DEFAULT_BOOTSTRAP, cluster_of
+from automq_broker.commands.common.kafka_client import DEFAULT_BOOTSTRAP, cluster_of, command_config_option
 
 _FILE = click.Path(exists=True, dir_okay=False)
 
@@ -24,12 +24,7 @@ Examples:
     show_default=True,
     help="Comma-separated broker addresses.",
 )
-@click.option(
-    "--command-config",
-    metavar="FILE",
-    type=click.Path(path_type=Path),
-    help="Client properties file, for TLS and SASL settings.",
-)
+@command_config_option
 @click.option(
     "--admin",
     "urls",

@@ -5,7 +5,6 @@ from typing import Annotated
 from pydantic import Field
 
 from automq_broker.contract.admin.values import (
-    CONFIG_VALUE_MAX,
     CONFIGS_MAX,
     Answer,
     CountField,
@@ -112,7 +111,6 @@ class Balanced(Answer):
 
 
 ConfigName = Annotated[str, Field(pattern=r"^[a-zA-Z0-9._-]{1,249}$")]
-ConfigValue = Annotated[str, Field(max_length=CONFIG_VALUE_MAX)]
 
 
 class ScalingRequest(Question):

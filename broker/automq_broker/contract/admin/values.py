@@ -15,7 +15,6 @@ EPOCH_MAX: Final = 2**63 - 1
 COUNT_MAX: Final = 2**63 - 1
 STOP_SECONDS_MAX: Final = 3600
 CONFIGS_MAX: Final = 200
-CONFIG_VALUE_MAX: Final = 4096
 PARTITIONS_MAX: Final = 10_000
 """Maximum number of partitions that one request adds."""
 TOPICS_MAX: Final = 500

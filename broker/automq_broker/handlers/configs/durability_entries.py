@@ -6,12 +6,14 @@ them.
 """
 
 from collections.abc import Collection
+from dataclasses import replace
 from functools import cached_property
 
 from automq_broker.contract import durability_report
-from automq_broker.contract.config_rows import ConfigRow, ConfigSource, ConfigType
+from automq_broker.contract.config_rows import ConfigRow, ConfigType
 from automq_broker.contract.durability import DEFAULT_CONFIG, INTERNAL_CONFIG, TOPIC_CONFIG, Durability, WalKind
 from automq_broker.contract.durability_report import EFFECTIVE_ENTRY, PENDING_ENTRY
+from automq_broker.handlers.configs.trash_resource import read_only_row
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.configs.topic import DURABILITY
 from automq_broker.metadata.durability import Policy, wal_of
@@ -55,14 +57,5 @@ class DurabilityEntries:
 
 def durability_row(name: str, value: str) -> ConfigRow:
     """Return one of the entries."""
-    return ConfigRow(
-        name=name,
-        value=value,
-        default=value,
-        type=ConfigType.INT if name == PENDING_ENTRY else ConfigType.STRING,
-        source=ConfigSource.DEFAULT,
-        origin="",
-        is_read_only=name != TOPIC_CONFIG,
-        is_sensitive=False,
-        doc=_DOCS[name],
-    )
+    kind = ConfigType.INT if name == PENDING_ENTRY else ConfigType.STRING
+    return replace(read_only_row(name, value, _DOCS[name]), type=kind, is_read_only=name != TOPIC_CONFIG)

@@ -11,6 +11,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from decimal import Decimal, InvalidOperation
 from itertools import accumulate
+from types import NoneType
 from typing import Any, Final
 
 from pydantic_core import from_json, to_json
@@ -51,6 +52,18 @@ class Number(float):
             return (shortest := repr(self)) != self.text and Decimal(shortest) != Decimal(self.text)
         except InvalidOperation:  # the exponent is beyond Decimal's range too
             return True
+
+
+TYPE_NAMES: Final = {
+    str: "string",
+    bool: "boolean",
+    int: "integer",
+    float: "number",
+    Number: "number",
+    list: "array",
+    dict: "object",
+    NoneType: "null",
+}
 
 
 def parse_json(payloads: Sequence[bytes]) -> tuple[list[Any], Sequence[bytes]]:

@@ -13,18 +13,8 @@ import pyarrow as pa
 from automq_broker.tables.rows import columns
 from automq_broker.tables.rows.columns import Build
 from automq_broker.tables.rows.decimals import DecimalType
-from automq_broker.tables.rows.json_parser import Number
+from automq_broker.tables.rows.json_parser import TYPE_NAMES, Number
 
-TYPE_NAMES: Final = {
-    str: "string",
-    bool: "boolean",
-    int: "integer",
-    float: "number",
-    Number: "number",
-    list: "array",
-    dict: "object",
-    NoneType: "null",
-}
 INT64: Final = range(-(2**63), 2**63)
 _EXACT_MAX: Final = 2**53
 """A double can hold every integer up to this one."""

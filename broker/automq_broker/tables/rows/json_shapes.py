@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
 
-from automq_broker.tables.rows.json_scalars import TYPE_NAMES
+from automq_broker.tables.rows.json_parser import TYPE_NAMES
 
 _NESTING: Final = frozenset({"properties", "items", "additionalProperties"})
 _STEPS_MAX: Final = 500_000
