@@ -89,6 +89,7 @@ class ClusterApi:
         self.failover = FailoverReport(clock)
         self.is_takeover_stuck: Callable[[], bool] = lambda: False
         self.own_token_check: Callable[[], OwnTokenCheck | None] = lambda: None
+        self.required_tls: admin.RequiredTls | None = None
 
     def serve(
         self,
@@ -222,7 +223,7 @@ class ClusterApi:
                 summary = views.cluster(metadata.state, self._node_id, self._controller())
                 login = admin.ServiceAccountLogin(**check._asdict()) if (check := self.own_token_check()) else None
                 own = {"is_takeover_stuck": self.is_takeover_stuck(), "service_account_login": login}
-                return summary.model_copy(update=own)
+                return summary.model_copy(update=own | {"admin_tls": self.required_tls})
             case "brokers":
                 return views.brokers(metadata.state, self._load_of)
             case "partitions" | "topics" | "trash":

@@ -2,6 +2,7 @@
 
 from automq_broker.adapters.process.event_loop import connections_possible
 from automq_broker.admin.tls import AdminTls, Plaintext
+from automq_broker.contract.admin import RequiredTls
 from automq_broker.metadata.rows import Endpoint
 from automq_broker.network.config import BoundListener, Limits, Listener
 from automq_broker.network.tls.context import ReloadingContext, TlsFiles
@@ -80,6 +81,13 @@ def admin_tls(settings: Settings) -> AdminTls | None:
     if settings.node.admin_security_protocol != "SSL":
         return None
     return AdminTls(_tls(settings, "ADMIN"), _admin_plaintext(settings))
+
+
+def required_admin_tls(settings: Settings) -> RequiredTls | None:
+    """Return what a command on this machine needs to call other brokers, whose admin listeners are configured like ours."""
+    if settings.node.admin_security_protocol != "SSL" or settings.cluster.allows_plaintext:
+        return None
+    return RequiredTls(ca_file=settings.tls_of("ADMIN").truststore_location)
 
 
 def _admin_plaintext(settings: Settings) -> Plaintext:

@@ -19,6 +19,7 @@ from automq_broker.admin.http import Request, Response, json_response, text
 from automq_broker.admin.point_calls import PointCalls
 from automq_broker.admin.server import AdminServer
 from automq_broker.admin.token import Token
+from automq_broker.assembly.listeners import admin_tls, required_admin_tls
 from automq_broker.cluster_jobs.erasure import ClusterErasure
 from automq_broker.contract import admin
 from automq_broker.controller.balancing.balancer import Balancer
@@ -35,7 +36,7 @@ from automq_broker.kernel.ids import NodeId
 from automq_broker.kernel.steps import finish
 from automq_broker.metadata import features, points
 from automq_broker.metadata.keyspaces import Point
-from automq_broker.settings import load_settings
+from automq_broker.settings import Settings, load_settings
 from automq_broker.settings.live import LiveConfigs
 from automq_broker.wire.apis.k20010_describe_usage import DescribeUsageRequest, DescribeUsageResponse
 from automq_broker.wire.apis.k20013_erase_step import EraseStepRequest, EraseStepResponse
@@ -175,14 +176,18 @@ def serving(
     readyz: tuple[str, int] = ("ok", 200),
     status: Callable[[], dict[str, object]] = dict,
     link_token_file: Path | None = None,
+    other_host: str = "127.0.0.1",
+    settings: Settings | None = None,
 ) -> Iterator[str]:
     """Serve as broker `node_id` until the block ends; yields the URL. Without a world the broker is still starting.
 
-    Broker 1 is the controller, at `controller_host`, and there are its own pages; those of the others are on 127.0.0.1.
+    Broker 1 is the controller, at `controller_host`, and there are its own pages; those of the others are on `other_host`.
+    `settings` give the listener its TLS.
     """
-    host = controller_host if node_id == 1 else "127.0.0.1"
+    host = controller_host if node_id == 1 else other_host
     token = Token(token_file) if token_file else None
     api = ClusterApi(node_id, DecisionLog(FixedClock()), token, FixedClock(), link_token_file)
+    api.required_tls = settings and required_admin_tls(settings)
     run_tasks = None if world is None else _serve(api, world, balancer, bucket, controller_host)
     readiness = text("starting", 503) if world is None else text(*readyz)
     server = AdminServer(
@@ -193,6 +198,7 @@ def serving(
         },
         host=host,
         port=port,
+        tls=settings and admin_tls(settings),
     )
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever, name="admin twin")

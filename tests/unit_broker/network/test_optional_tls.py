@@ -6,6 +6,7 @@ import ssl
 from dataclasses import replace
 from random import Random
 from unittest.mock import Mock
+from urllib.parse import urlsplit
 
 import pytest
 import uvloop
@@ -17,10 +18,14 @@ from automq_broker.admin.tls import Plaintext
 from automq_broker.assembly.inter_broker import caller_tls
 from automq_broker.assembly.listeners import admin_tls, client_listeners, inter_broker_listeners
 from automq_broker.cluster.authentication import Secret
+from automq_broker.commands.common.admin_client import AdminClient
+from automq_broker.contract import admin
 from automq_broker.handlers.controller_rpc import ACCEPTED, BEFORE_PROOF, PrivateServices, SharedSecretAuthenticator
 from automq_broker.network.config import Limits
 from automq_broker.network.server import Server
 from automq_broker.settings import from_assignments, load_settings
+from fakes.metadata.admin_api import TOKEN, serving
+from fakes.metadata.meta_world import MetaWorld
 from fakes.security.certificates import Authority
 
 SECRETS = [Secret(b"a secret of the tests, long enough")]
@@ -160,6 +165,22 @@ def test_plaintext_to_the_address_of_a_pod_is_refused(tmp_path, monkeypatch):
             assert (await status(uses_tls=False), await status(uses_tls=True)) == (None, 200)
 
     uvloop.run(scenario())
+
+
+@pytest.mark.parametrize(("own", "controllers"), [("required", "required"), ("optional", "off")])
+def test_a_command_on_loopback_calls_the_controller_with_tls_if_its_broker_requires_that(tmp_path, own, controllers):
+    authority, world, token = Authority(tmp_path, "ca"), MetaWorld(nodes=2), tmp_path / "admin.token"
+    token.write_text(TOKEN)
+    shared = {"token_file": token, "controller_host": "localhost"}
+    # The controller refuses plaintext even on loopback, as it does from another pod.
+    at_controller = settings_of(controllers, authority, **{"admin.listener": "127.0.0.1:9644"})
+    in_pod = settings_of(own, authority, **{"admin.listener": "0.0.0.0:9644"})
+    with (
+        serving(world, settings=at_controller, **shared) as url,
+        serving(world, settings=in_pod, node_id=2, other_host="127.0.0.2", port=urlsplit(url).port, **shared) as near,
+    ):
+        controller = AdminClient([near], token=TOKEN).at_controller()
+        assert controller.send_request(admin.CLUSTER, admin.Cluster).answered_by == 1
 
 
 @pytest.mark.parametrize("plaintext", [Plaintext.NONE, Plaintext.ALL])

@@ -5,6 +5,7 @@ It picks a reachable broker, sends the token, and turns errors into one-line mes
 
 import http.client
 import json
+import os
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -100,7 +101,9 @@ class AdminClient:
         """Return the local problems of the reachable brokers, by URL. The metadata does not record such problems."""
         reported = {url: probe.problem for url, probe in self._probes.items() if probe.problem}
         others = [url for url, probe in self._probes.items() if probe.rank == _READY and url not in reported]
-        return reported | persistent_problems(others, lambda url: self._at(url, _PROBES_S[-1]).page("/status"))
+        return reported | persistent_problems(
+            others, lambda url: self._at(url, _PROBES_S[-1], self._ca_file).page("/status")
+        )
 
     def silent(self) -> list[str]:
         """Return the URLs whose probe timed out, so that their health is unknown."""
@@ -112,17 +115,21 @@ class AdminClient:
         Tries each URL, and the controller's host with that URL's port, because all pods of a cluster use the same admin
         port. Pass a longer `timeout_s` for calls that do more than read the metadata.
         """
-        controller, left = None, list(reversed(self._urls))
+        controller, left, ca_file = None, list(reversed(self._urls)), self._ca_file
         seen = set(left)
         while left:
             url = left.pop()
             try:
-                cluster = self._at(url, _TIMEOUT_S).send_request(admin.CLUSTER, admin.Cluster)
+                cluster = self._at(url, _TIMEOUT_S, ca_file).send_request(admin.CLUSTER, admin.Cluster)
             except Unreachable:
                 continue
             controller = cluster.controller.node_id
             if controller == cluster.answered_by:
-                return self._at(url, timeout_s)
+                return self._at(url, timeout_s, ca_file)
+            if cluster.admin_tls and _parts_of(url)[0] == "http":
+                # SAFETY: plaintext was accepted only on loopback. The token must not leave this machine without TLS.
+                url, own = urlsplit(url)._replace(scheme="https").geturl(), Path(cluster.admin_tls.ca_file or "")
+                ca_file = ca_file or (own if os.path.isfile(own) else None)
             left += {_beside(url, cluster.controller.endpoint)} - seen
             seen.update(left)
         where = (
@@ -136,10 +143,8 @@ class AdminClient:
             self._given, token=self._token, token_urls=self._token_urls, ca_file=self._ca_file, timeout_s=timeout_s
         )
 
-    def _at(self, url: str, timeout_s: float) -> "AdminClient":
-        return AdminClient(
-            [url], token=self._token, token_urls=self._token_urls, ca_file=self._ca_file, timeout_s=timeout_s
-        )
+    def _at(self, url: str, timeout_s: float, ca_file: Path | None) -> "AdminClient":
+        return AdminClient([url], token=self._token, token_urls=self._token_urls, ca_file=ca_file, timeout_s=timeout_s)
 
     def _token_advice(self) -> str:
         if self._token_urls:

@@ -163,6 +163,7 @@ from automq_broker.contract.admin.views import (
     Partitions,
     Recoveries,
     Recovery,
+    RequiredTls,
     ServiceAccountLogin,
     TopicDurability,
 )
@@ -285,6 +286,7 @@ __all__ = [
     "Question",
     "Recoveries",
     "Recovery",
+    "RequiredTls",
     "RescueGranted",
     "RescueRequest",
     "Rule",

@@ -90,6 +90,12 @@ class ServiceAccountLogin(Answer):
     problem: str = Field(description="Why it cannot. Empty if it can, and until its first check has ended.")
 
 
+class RequiredTls(Answer):
+    """The TLS settings of an admin listener that refuses plaintext from other machines."""
+
+    ca_file: str | None = Field(description="Path of its truststore on the broker's machine. Null if it has none.")
+
+
 class Cluster(Answer):
     """A summary of the Kafka cluster: its id, its controller, and its broker, topic and partition counts."""
 
@@ -114,6 +120,9 @@ class Cluster(Answer):
     )
     service_account_login: ServiceAccountLogin | None = Field(
         default=None, description="That of the responding broker. Null if no listener accepts such tokens."
+    )
+    admin_tls: RequiredTls | None = Field(
+        default=None, description="That of the responding broker. Null if other machines may call it without TLS."
     )
     features_off: tuple[str, ...] = Field(
         default=(), description="The protections and functions that are off until `features_available` are raised."
