@@ -127,10 +127,13 @@ def test_rebalance_can_be_previewed_and_then_run_manually(tmp_path: Path, capsys
     make_topic(first.bootstrap, "idle", 6)
     second.start()
 
-    def rebalance(*words: str) -> admin.Balanced:
+    def printed(*words: str) -> str:
         urls = [f"--admin=http://127.0.0.1:{broker.admin_port}" for broker in (second, first)]
-        assert run(["cluster", "rebalance", *urls, f"--token-file={token}", "--json", *words]) == OK
-        return admin.Balanced.model_validate_json(capsys.readouterr().out)
+        assert run(["cluster", "rebalance", *urls, f"--token-file={token}", *words]) == OK
+        return capsys.readouterr().out
+
+    def rebalance(*words: str) -> admin.Balanced:
+        return admin.Balanced.model_validate_json(printed("--json", *words))
 
     wait_until(lambda: rebalance("--dry-run").moves != (), 60, "the load of both is known")
     assert leaders(first.bootstrap, "idle") == {1: 6}
@@ -138,5 +141,6 @@ def test_rebalance_can_be_previewed_and_then_run_manually(tmp_path: Path, capsys
     assert [(move.source, move.target, move.goal) for move in made.moves] == [(1, 2, "leaders")] * 3
     wait_until(lambda: leaders(first.bootstrap, "idle") == {1: 3, 2: 3}, 30, "the moves are carried out")
     assert rebalance().moves == ()
+    assert printed().startswith("No moves are planned.\n")
     for broker in (first, second):
         broker.stop()

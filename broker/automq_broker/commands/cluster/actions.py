@@ -94,7 +94,7 @@ def rebalance(client: AdminClient, as_json: bool, is_dry_run: bool) -> None:
     show(
         answer,
         as_json,
-        table(("Partition", "From", "To", "Why"), moves) if moves else "No partitions need to move.",
+        table(("Partition", "From", "To", "Why"), moves) if moves else "No moves are planned.",
         *(["", table(("Skipped", "Why"), rest)] if rest else []),
         *(["", "More moves would help. Run the command again when these have finished."] if answer.is_full else []),
     )

@@ -15,7 +15,7 @@ from automq_broker.commands.common.kafka_client import (
     library,
     translating_errors,
 )
-from automq_broker.commands.common.output import echo, print_json, print_table, progress
+from automq_broker.commands.common.output import counted, echo, print_json, print_table, progress
 from automq_broker.commands.common.settings_options import settings_options
 from automq_broker.commands.common.wal_location import WalLocation, broker_settings, locate_wal
 from automq_broker.commands.topic.hold import set_hold
@@ -246,7 +246,7 @@ def _print(topic: str, rows: list[dict[str, Any]], export: "WalExport", as_json:
     if rows:
         shown = (["-" if value is None else value for value in each.values()] for each in rows)
         print_table("", ("topic", "partition ", "first offset ", "records "), shown)
-    click.echo(f"Exported {total} records to {topic}. The WAL is unchanged.")
+    click.echo(f"Exported {counted(total, 'record')} to {topic}. The WAL is unchanged.")
     for reason, text in _SKIPPED.items():
         if export.skipped[reason]:
             click.echo(f"Left out {export.skipped[reason]} records that {text}.")
