@@ -9,10 +9,15 @@ class TooLate(AssertionError):
 
 
 def until(is_true: Callable[[], object], what: str, *, seconds: float, every_seconds: float = 0.1) -> float:
-    """Poll until the condition holds and return the seconds that took. Raises TooLate."""
-    began = time.monotonic()
+    """Poll until the condition holds and return the seconds that took. Raises TooLate.
+
+    A slow check is repeated less often, down to once a second, so that its kubectl leaves the CPUs to the cluster.
+    """
+    began = checked = time.monotonic()
     while not is_true():
-        if time.monotonic() - began > seconds:
+        now = time.monotonic()
+        if now - began > seconds:
             raise TooLate(f"not after {seconds:.0f} s: {what}")
-        time.sleep(every_seconds)
+        time.sleep(max(every_seconds, min(1.0, 5 * (now - checked))))
+        checked = time.monotonic()
     return time.monotonic() - began
