@@ -51,7 +51,7 @@ def test_a_link_copies_a_topic_with_its_offsets_and_promotes_it(kubectl: Kubectl
     shell(OLD, f"automq topic create numbers --partitions 1 {LOGIN}; seq 0 49 | automq produce numbers {LOGIN}")
     start_time = shell(OLD, "sleep 1; date -u +%Y-%m-%dT%H:%M:%SZ").strip()
     shell(OLD, f"seq 50 99 | automq produce numbers {LOGIN}")
-    before = starts(kubectl)
+    before, own_keys = starts(kubectl), kubectl.get("secret", "orders-internal")["data"].keys()
 
     kubectl.apply(manifest("link", bootstrap=kubectl.get("amq", "old")["status"]["bootstrap"], start_time=start_time))
     kubectl.wait("amql/old", "condition=CaughtUp", seconds=budgets.ROTATION_STEP)
@@ -75,7 +75,7 @@ def test_a_link_copies_a_topic_with_its_offsets_and_promotes_it(kubectl: Kubectl
     print(kubectl.run("describe", "amql", "old"))
     kubectl.run("delete", "amql", "old")
     waiting.until(
-        lambda: sorted(kubectl.get("secret", "orders-internal")["data"]) == ["admin.token", "inter-broker.secret"],
+        lambda: kubectl.get("secret", "orders-internal")["data"].keys() == own_keys,
         "the login is gone",
         seconds=budgets.SET,
     )
