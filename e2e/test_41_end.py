@@ -81,6 +81,8 @@ def end_without_operator(kubectl: Kubectl) -> None:
     held = kubectl.list("pods", SELECTOR)
     assert len(held) == 3
     assert all(SEE_ITS_END in pod["metadata"]["finalizers"] for pod in held)
+    for pod in held:  # the report of a failure comes too late for these
+        print(pod["status"], kubectl.run("logs", pod["metadata"]["name"], "--tail=20"), sep="\n")
 
 
 def is_going(pod: Manifest) -> bool:
