@@ -32,6 +32,7 @@ import tomllib
 import xml.etree.ElementTree as ElementTree
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -252,7 +253,9 @@ async def _run(command: Sequence[str], environment: Mapping[str, str], output: P
     """Run a command. Return its exit code, wall-clock seconds and CPU seconds, including those of its children."""
     start = time.monotonic()
     process = _begin(command, environment, output)
-    end = asyncio.get_running_loop().run_in_executor(None, os.wait4, process.pid, 0)
+    own_thread = ThreadPoolExecutor(1)  # the default pool has fewer threads than there are suites
+    end = asyncio.get_running_loop().run_in_executor(own_thread, os.wait4, process.pid, 0)
+    own_thread.shutdown(wait=False)
     try:
         _, status, used = await asyncio.shield(end)
     except asyncio.CancelledError:
