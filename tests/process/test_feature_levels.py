@@ -61,7 +61,8 @@ def test_it_refuses_to_join_release_0_3_0_and_opens_its_data_after_a_crash(tmp_p
 
         def manage(*words):
             capsys.readouterr()
-            run([*words, "--admin", f"http://127.0.0.1:{first.admin_port}", f"--token-file={tmp_path / 'admin.token'}"])
+            either = [f"--admin=http://127.0.0.1:{each.admin_port}" for each in (first, second)]  # for the controller
+            run([*words, *either, f"--token-file={tmp_path / 'admin.token'}"])
             return capsys.readouterr().out
 
         wait_until(lambda: "Took restore point" in manage("point", "take"), 60, "a point is taken", every_s=0.5)

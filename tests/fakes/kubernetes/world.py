@@ -110,7 +110,7 @@ class KubeWorld:
     epoch: int = 0
     harmed: list[str] = field(default_factory=list)
     managed_configs: tuple[str, ...] = ()
-    configs: dict[str, str] | None = field(default_factory=dict)
+    configs: dict[str, str] = field(default_factory=dict)
     """Dynamic configs of all brokers, or None for brokers that cannot report them."""
     features_available: dict[str, int] = field(default_factory=dict)
     is_durability_enabled: bool = True

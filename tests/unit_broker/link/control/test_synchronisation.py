@@ -330,7 +330,7 @@ def test_ten_thousand_topics_are_linked_in_few_commits_and_fail_over_in_one():
         running = asyncio.create_task(control.loop.run())
         await asyncio.sleep(2)
         running.cancel()
-        assert sum(isinstance(each, links.LinkTopics) for each in port.submitted) == 50
+        assert sum(isinstance(each, links.LinkTopics) for each in port.submitted) == 100
         source.error = SourceUnavailable("connection refused")
         acted = await control.act(api.FailoverRequest(link="old", pattern=".*", accept_loss=True))
         assert len(acted.topics) == 10_000

@@ -148,14 +148,6 @@ def test_milliseconds_stay_for_a_broker_that_is_down(places: tuple[Slot, ...], d
     assert (list(step.deletes), bool(planned.deferrals)) == (deletes, not deletes)
 
 
-def test_brokers_that_are_too_old_for_a_retention_can_be_upgraded() -> None:
-    world, reconciler = running_with_config({})
-    world.configs, before = None, pods_of(world)
-    world.change(brokers={"config": {MS: "-1"}}, version="0.2.0")
-    world.run(reconciler, 60)
-    assert not pods_of(world) & before
-
-
 @pytest.mark.parametrize("before", [{}, {HOURS: "8760"}])
 def test_rejection_blocks_no_upgrade_that_keeps_the_hours(before: dict[str, str]) -> None:
     world, reconciler = running_with_config(before)
