@@ -111,7 +111,7 @@ class KubeWorld:
     harmed: list[str] = field(default_factory=list)
     managed_configs: tuple[str, ...] = ()
     configs: dict[str, str] = field(default_factory=dict)
-    """Dynamic configs of all brokers, or None for brokers that cannot report them."""
+    """Dynamic configs of all brokers."""
     features_available: dict[str, int] = field(default_factory=dict)
     is_durability_enabled: bool = True
     has_regional_topics: bool = False
@@ -492,7 +492,7 @@ class KubeWorld:
     @property
     def is_regional_needed(self) -> bool:
         """Whether some topic must stay on regional brokers."""
-        is_default = (self.configs or {}).get(durability.DEFAULT_CONFIG) == "regional"
+        is_default = self.configs.get(durability.DEFAULT_CONFIG) == "regional"
         return self.is_durability_enabled and (self.has_regional_topics or is_default)
 
     def is_last_regional(self, broker: Node) -> bool:
@@ -584,7 +584,7 @@ class Brokers:
         has_pool = any(each.is_regional and each.open for each in world.brokers.values())
         return admin.ClusterDurability(
             is_enabled=world.is_durability_enabled,
-            default=(world.configs or {}).get(durability.DEFAULT_CONFIG, "zonal"),
+            default=world.configs.get(durability.DEFAULT_CONFIG, "zonal"),
             internal={},
             only_zonal=() if has_pool else ("__consumer_offsets",),
             is_regional_needed=world.is_regional_needed,
@@ -708,14 +708,14 @@ class Brokers:
     def _configure(self, question: Any) -> dict[str, str]:
         if question.managed is not None:
             self.world.managed_configs = question.managed
-            return self.world.configs or {}
+            return self.world.configs
         if self.world.refuses in question.set:
             raise RefusedError(f"{self.world.refuses}: not an integer")
         if (default := question.set.get(durability.DEFAULT_CONFIG)) is not None:
             has_pool = any(each.is_regional for each in self.world.brokers.values())
             if not self.world.is_durability_enabled or (default == "regional" and not has_pool):
                 self.world.harmed.append("a default durability that the brokers refuse")
-        kept = {key: value for key, value in (self.world.configs or {}).items() if key not in question.unset}
+        kept = {key: value for key, value in self.world.configs.items() if key not in question.unset}
         self.world.configs = kept | question.set
         self.world.configured.append(f"set {sorted(question.set)} unset {sorted(question.unset)}")
         return self.world.configs
