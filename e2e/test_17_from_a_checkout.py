@@ -67,9 +67,7 @@ def shell(cluster: Kubectl, helm_folder: Path) -> Shell:
 def system(cluster: Kubectl, kubectl: Kubectl) -> Iterator[Kubectl]:
     """kubectl for automq-system, in a Kubernetes without our CRDs. The operator that the test installs there is removed."""
     system = cluster.within("automq-system")
-    cluster.run(
-        "delete", "crd", *(f"automq{each}.automq.io" for each in ("clusters", "topics", "users")), "--ignore-not-found"
-    )
+    cluster.run("delete", f"--filename={ROOT / 'crds'}", "--ignore-not-found")
     yield system
     helm = Helm(system, "helm4")
     for release in helm.run("list", "--short").split():
