@@ -18,7 +18,7 @@ pytestmark = pytest.mark.usefixtures("machines")
 
 SEE_ITS_END = "automq.io/see-its-end"
 """The finalizer by which pods are held."""
-PATIENT = {"config": {"automq.shutdown.timeout.ms": "90000"}}
+LONG_SHUTDOWN_TIMEOUT = {"config": {"automq.shutdown.timeout.ms": "90000"}}
 """Brokers that wait for the bucket for as long as the operator may take to stop. By default they give up after 15 s."""
 
 
@@ -33,7 +33,7 @@ def operator(platform: Platform, kubectl: Kubectl, helm: Helm) -> None:
 def test_pods_that_exit_without_an_operator_are_kept_for_it_and_no_volume_is_left(
     kubectl: Kubectl, orders: Orders, load: LoadOn, figure: Figure
 ) -> None:
-    clients = load(orders(deletionPolicy="Delete", brokers=PATIENT))
+    clients = load(orders(deletionPolicy="Delete", brokers=LONG_SHUTDOWN_TIMEOUT))
     clients.judge()
     claims = {each["metadata"]["uid"] for each in kubectl.list("pvc")}
     end_without_operator(kubectl)
@@ -49,7 +49,7 @@ def test_pods_that_exit_without_an_operator_are_kept_for_it_and_no_volume_is_lef
 def test_a_cluster_that_lost_its_finalizer_while_it_ended_can_be_applied_again(
     kubectl: Kubectl, orders: Orders
 ) -> None:
-    orders(deletionPolicy="Delete", brokers=PATIENT)
+    orders(deletionPolicy="Delete", brokers=LONG_SHUTDOWN_TIMEOUT)
     again = kubectl.get("amq", "orders") | {"metadata": {"name": "orders"}}
     end_without_operator(kubectl)
     kubectl.patch("amq", "orders", {"metadata": {"finalizers": None}})
