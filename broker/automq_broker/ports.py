@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, runtime_checkable
 
 from automq_broker.kernel.errors import AutomqError, NotMine
+from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.commands import Command
 from automq_broker.metadata.records import Record
 from automq_broker.metadata.serde.head import SavedClock
@@ -362,6 +363,37 @@ class Peers(Protocol):
 
     async def close(self) -> None:
         """Close all connections. Requests in flight raise PeerUnavailable."""
+
+
+class Brokers(Protocol):
+    """The interface for sending requests to the other brokers of the cluster by node id."""
+
+    @property
+    def controller_id(self) -> int | None:
+        """The id of the newest known controller."""
+
+    async def request(self, node_id: NodeId, request: Message) -> Any:
+        """Send an internal API request once, and return the response. Raises PeerUnavailable and PeerDenied."""
+
+
+class SpillFailed(AutomqError):
+    """Raised when a spill file cannot be written, or cannot be read back unchanged."""
+
+
+class Spill(Protocol):
+    """The interface to temporary files that only the process which wrote them can read, and only until it deletes them."""
+
+    def free_bytes(self) -> int:
+        """Return how much more may be written."""
+
+    async def write(self, pieces: Sequence[Buffer]) -> int:
+        """Store the concatenation of `pieces` without a sync, and return the file's number. Raises SpillFailed."""
+
+    async def read(self, number: int) -> bytes:
+        """Return a file's content. Raises SpillFailed."""
+
+    def delete(self, number: int) -> None:
+        """Make a file unreadable at once, and free its space soon."""
 
 
 class Metadata(Protocol):

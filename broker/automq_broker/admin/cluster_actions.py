@@ -29,7 +29,7 @@ from automq_broker.handlers.context import BrokerConfigs
 from automq_broker.kernel.errors import ClientFault, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
 from automq_broker.kernel.steps import Steps
-from automq_broker.metadata import features
+from automq_broker.metadata import copies, features
 from automq_broker.metadata.commands import (
     CATCH_UP,
     AcceptWalLoss,
@@ -44,7 +44,7 @@ from automq_broker.metadata.commands import (
 from automq_broker.metadata.control import topics
 from automq_broker.metadata.keyspaces import MANAGED_CONFIGS
 from automq_broker.metadata.queries.drain_targets import plan_drain
-from automq_broker.metadata.rows import CORDON_CONFIG, NodeRow, ResourceType
+from automq_broker.metadata.rows import CORDON_CONFIG, NodeRow, NodeStatus, ResourceType
 from automq_broker.metadata.state import State
 from automq_broker.object_plans.garbage_collection import DeletionLimit
 from automq_broker.ports import Clock, Metadata
@@ -53,6 +53,7 @@ from automq_broker.wire.codes import ErrorCode
 log = logging.getLogger("automq.admin")
 
 _SWEEP_TIMEOUT_S = 300.0
+_SAVE_COPY_S, _SAVE_COPY_POLL_S = 8.0, 0.1
 _LOG_COST = 50
 _ROW_COST = 4
 
@@ -193,7 +194,8 @@ class ClusterActions:
     async def accept_wal_loss(self, request: admin.AcceptWalLossRequest) -> admin.WalLossAccepted:
         """Close a dead broker's partitions at their committed end offsets, and return the affected partitions."""
         node_id, epoch = NodeId(request.node_id), BrokerEpoch(request.broker_epoch)
-        self._node(node_id)
+        if self._node(node_id).broker_epoch == epoch:
+            await self._save_copy(node_id)
         accepted = await self._metadata.submit(
             AcceptWalLoss(
                 node_id=node_id,
@@ -210,6 +212,16 @@ class ClusterActions:
         return admin.WalLossAccepted(
             node_id=node_id, broker_epoch=accepted.broker_epoch, lost=lost[: admin.PAGE_ROWS_MAX], total=len(lost)
         )
+
+    async def _save_copy(self, node_id: NodeId) -> None:
+        """Have a dead broker's follower take over, also without a majority, and wait a while until it has."""
+        if (grant := copies.grant_for(self._metadata.state, self._node(node_id))) is not None:
+            await self._metadata.submit(grant)
+        deadline = self._clock.monotonic() + _SAVE_COPY_S
+        while (node := self._node(node_id)).status is not NodeStatus.ACTIVE and self._clock.monotonic() < deadline:
+            if copies.follower_of(self._metadata.state, node) is None:
+                return
+            await asyncio.sleep(_SAVE_COPY_POLL_S)
 
     async def stop_cluster(self, request: admin.StopClusterRequest) -> admin.ClusterStopping:
         """Let brokers that stop within the given time keep their partitions. A repeated call restarts that period."""

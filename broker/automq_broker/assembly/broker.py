@@ -27,6 +27,7 @@ from automq_broker.adapters.process.logging_setup import set_level
 from automq_broker.adapters.process.memory_trim import release_idle_memory, trim_memory_periodically
 from automq_broker.adapters.process.thread_pool import ThreadWorkers
 from automq_broker.adapters.process.worker_process import HelperProcesses
+from automq_broker.adapters.spill import SpillFiles
 from automq_broker.adapters.wal.device import DirectWal
 from automq_broker.adapters.wal.file import FileWal
 from automq_broker.adapters.wal.s3.device import S3WalDevice
@@ -52,6 +53,7 @@ from automq_broker.assembly.survivor import adopt_in_child, with_short_wal
 from automq_broker.assembly.transactions import Transactions
 from automq_broker.assembly.wal import leadership_uuid, recognize_wal, record_pod_volume, wal_device
 from automq_broker.bucket_client.client import METADATA, ObjectStore
+from automq_broker.contract.data_directory import SPILL_DIRECTORY
 from automq_broker.contract.takeover import Survivor
 from automq_broker.controller.balancing.balancer import Balancer, BalancerConfig
 from automq_broker.controller.config import Identity as ControlIdentity
@@ -70,7 +72,7 @@ from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.engine.wal.recovery import read_superblock
 from automq_broker.handlers import registry as index
 from automq_broker.handlers.cluster import api_versions
-from automq_broker.handlers.controller_rpc import JOIN_TRANSACTIONS, ORDER_MARKERS
+from automq_broker.handlers.controller_rpc import COPY_BATCHES, JOIN_TRANSACTIONS, ORDER_MARKERS
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.features import check_known
@@ -119,6 +121,7 @@ class Broker:
         self._device: DirectWal | S3WalDevice
         self._control: MetadataNode | None = None
         self._inter_broker = InterBroker(settings, self._clock, self._rng) if settings.inter_broker_listener else None
+        self._spill: SpillFiles | None = None
         self._schema_registry: SchemaRegistry | None = None
         self.endpoints: tuple[Endpoint, ...] = ()
         self.server: Server
@@ -136,6 +139,8 @@ class Broker:
         self._bind()
         await self._open_storage(stack)
         self._running = running = await self._start_engine()
+        if self._inter_broker is not None:
+            self._inter_broker.register_handler(running.engine.copy_store.receive, COPY_BATCHES)
         await self._clock.synchronize()
         self._supervisor.start("clock", self._clock.run())
         record_pod_volume(self._device, running, self._settings)
@@ -201,6 +206,9 @@ class Broker:
         self._device, self._bucket.wal_bucket = await stack.enter_async_context(
             wal_device(self._settings, self._pages.starting)
         )
+        if self._inter_broker is not None:
+            self._spill = SpillFiles(settings.data_dir / f"{SPILL_DIRECTORY}-{settings.node.node_id}")
+            stack.callback(self._spill.close)
 
     async def _start_engine(self) -> RunningEngine:
         """Load the metadata, then recover the WAL: the metadata says which records in the WAL are not uploaded yet."""
@@ -485,4 +493,6 @@ class Broker:
             make_room=partial(release_idle_memory, self._slabs),
             helpers=HelperProcesses(),
             send_responses=self.server.send_responses,
+            brokers=self._inter_broker,
+            spill=self._spill,
         )

@@ -132,6 +132,12 @@ class InterBroker:
         """Register a handler for these inter-broker APIs."""
         self._services.answers.update(dict.fromkeys(api_keys, handle))
 
+    @property
+    def controller_id(self) -> int | None:
+        """See Brokers.controller_id."""
+        known = self._metadata.controller
+        return None if known is None else known.node_id
+
     async def request(self, node_id: NodeId, request: Message) -> Any:
         """Send an inter-broker request and return the response. Raises PeerUnavailable and PeerDenied."""
         return await self._calls.send_request(node_id, request)

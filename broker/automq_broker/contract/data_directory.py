@@ -7,6 +7,9 @@ from typing import Final
 IDENTITY_FILE: Final = "identity.properties"
 """Has the ids of a broker's data directory and of its cluster."""
 
+SPILL_DIRECTORY: Final = "copies"
+"""Followed by "-" and a node id: that broker's temporary files with the copies that exceed its memory."""
+
 
 def cluster_id_in(bucket: Path) -> str:
     """Return the id of the cluster in a directory bucket, from the second line of its head; "" if it has none."""

@@ -12,6 +12,9 @@ WAL_SETTING: Final = "automq.wal.durability"
 """The static broker setting that declares a disk WAL to be replicated across zones."""
 FEATURE: Final = "durability.version"
 """At level 1, the three configs are accepted and partitions are placed by them."""
+COPY_LEVEL: Final = 2
+"""The level of FEATURE from which a leader with a zonal WAL sends the batches of some topics to a follower."""
+MIN_INSYNC_CONFIG: Final = "min.insync.replicas"
 
 
 class Durability(StrEnum):

@@ -17,7 +17,7 @@ from automq_broker.controller.active import liveness_marks
 from automq_broker.controller.active.broker_fencing import OverdueNode, proposals
 from automq_broker.controller.active.leadership import BucketChecks, ControllerLeadership
 from automq_broker.controller.active.service import MetadataService, quorum_of
-from automq_broker.controller.active.takeover_grants import TakeoverGrants, has_wal_in_bucket
+from automq_broker.controller.active.takeover_grants import TakeoverGrants, needs_no_volume
 from automq_broker.controller.active.term import CommandOutcome, Term
 from automq_broker.controller.channel import ControllerLink, Outbox
 from automq_broker.controller.config import RETRIED_FOREVER, ClusterConfig, Identity, KnownController, Quorum, Role
@@ -223,7 +223,7 @@ class MetadataNode:
         if self.role is not Role.FOLLOWER or self._candidate.is_linked:
             return False
         state, own = self.state, self.identity.node_id
-        return liveness_marks.is_outside_larger_zone(state, own) and has_wal_in_bucket(state, state.nodes[own])
+        return liveness_marks.is_outside_larger_zone(state, own) and needs_no_volume(state, state.nodes[own])
 
     def leave(self) -> None:
         """Prepare for a graceful stop: take free leadership without delay, because the broker's last commands need a

@@ -8,6 +8,7 @@ partition, and `partition.Partition` is a stream that this broker has open.
 - `produce` appends batches, and `producer_state` loads the state of idempotent producers.
 - `fetch` reads batches from the tail cache, the WAL or the bucket (`remote`). `txn_index` finds aborted transactions,
   and `shares` serves share groups.
+- `copies` sends the batches of some partitions to a follower, and holds those of other brokers.
 - `wal` recovers, trims and monitors the WAL. `upload` copies its batches to the bucket.
 - `retention`, `object_compaction` and `cleaner` delete, merge and compact stored data in the background.
 

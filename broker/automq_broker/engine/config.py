@@ -41,6 +41,15 @@ class EngineConfig:
     upload_bytes_max: int = 128 * MIB
     """The limit for the bytes of objects being uploaded at the same time (automq.upload.memory.size)."""
 
+    copy_upload_bytes: int = 64 * MIB
+    """Upload the copied partitions when the follower holds this much, which a takeover would have to upload first."""
+
+    copy_spill_bytes_max: int = 4608 * MIB
+    """The limit for a follower's spill files. It lets two leaders write 17 MB/s each through two minutes of an outage."""
+
+    copy_waiting_bytes_max: int = 16 * MIB
+    """The limit for batches that wait for a slow follower: a quarter of the request memory."""
+
     commit_delay_s: float = 3.0
     """The longest time that an uploaded object waits to share a commit with others; 0 commits each separately."""
 

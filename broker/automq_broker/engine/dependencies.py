@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from automq_broker.engine.partitions.manager import LogSettingsOf
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.rows import Endpoint, TopicRow
-from automq_broker.ports import Bucket, Clock, Helpers, WalDevice, Workers
+from automq_broker.ports import Brokers, Bucket, Clock, Helpers, Spill, WalDevice, Workers
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +43,10 @@ class EngineDependencies:
     """Announces that this many bytes are about to be read into memory that does not come from `allocate`."""
     send_responses: Callable[[], None] = lambda: None
     """Called after acks, to send the responses without waiting for the next event loop iteration."""
+    brokers: Brokers | None = None
+    """None for a standalone broker, which can have no follower."""
+    spill: Spill | None = None
+    """Without it, the copies that this broker holds for others are limited to its memory."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -21,6 +21,9 @@ from automq_broker.engine.cleaner.internal_topics import (
 from automq_broker.engine.cleaner.object_split import ObjectSplitter
 from automq_broker.engine.cleaner.throttle import CleanerThrottle
 from automq_broker.engine.config import EngineConfig
+from automq_broker.engine.copies.backlog import CopyBacklog
+from automq_broker.engine.copies.leader import CopyLeader
+from automq_broker.engine.copies.store import CopyStore
 from automq_broker.engine.data_store import DataStore
 from automq_broker.engine.dependencies import Budgets, EngineDependencies, Identity, TopicSettings
 from automq_broker.engine.erasure import BrokerEraser
@@ -43,6 +46,7 @@ from automq_broker.engine.partitions.manager import OpenPartitions
 from automq_broker.engine.point_contents import PointContents
 from automq_broker.engine.produce.appender import Appender, Done
 from automq_broker.engine.produce.backpressure import WalBackpressure
+from automq_broker.engine.produce.copy_queue import CopyQueue
 from automq_broker.engine.produce.fast_path import FastAppender
 from automq_broker.engine.produce.marker_writer import MarkerWriter
 from automq_broker.engine.produce.sender import Sender
@@ -168,6 +172,12 @@ class Engine:
         except TimestampFault:
             self.validator.append(partition, batch, done, timeout_s, sender)
 
+    def when_ownership_confirmed(self, partition: Partition, notify: Callable[[], None]) -> None:
+        """Call `notify` once it is certain that no other broker could have opened the partition at the time of this call."""
+        self.wal_trimmer.when_ownership_confirmed(
+            partial(self.copy_queue.when_proven, notify) if partition.is_copied else notify
+        )
+
     def end_offset_for_epoch(self, partition: Partition, epoch: int) -> tuple[int, int]:
         """Kafka's OffsetForLeaderEpoch: (largest known epoch <= the asked one, its end offset), or (-1, -1)."""
         log = partition.log
@@ -283,7 +293,7 @@ class Engine:
             load_producers=lambda partition: self.producers.load(partition),  # noqa: PLW0108 - it needs what needs this
             writer=self.writer,
             device=self.outside.device,
-            when_ownership_confirmed=lambda notify: self.wal_trimmer.when_ownership_confirmed(notify),  # noqa: PLW0108 - it needs what needs this
+            when_ownership_confirmed=self.when_ownership_confirmed,
         )
 
     @cached_property
@@ -331,12 +341,13 @@ class Engine:
             device=self.outside.device,
             cache=self.cache,
             admission=self.admission,
+            copies=self.copy_queue,
             config=self.config,
             clock=self.outside.clock,
             waiters=self.waiters,
             on_durable=lambda: self.uploader.trigger.wake(),  # noqa: PLW0108 - it needs what needs this
             send_responses=self.outside.send_responses,
-            when_ownership_confirmed=lambda notify: self.wal_trimmer.when_ownership_confirmed(notify),  # noqa: PLW0108 - it needs what needs this
+            when_ownership_confirmed=self.when_ownership_confirmed,
             fail=self.supervisor.fail,
         )
 
@@ -348,6 +359,7 @@ class Engine:
             admission=self.admission,
             validator=self.validator,
             appender=self.appender,
+            copies=self.copy_queue,
             clock=self.outside.clock,
         )
 
@@ -433,6 +445,48 @@ class Engine:
         """Writes the markers that transaction coordinators request."""
         return MarkerWriter(self.open_partitions, self.outside.clock, self.config.producers_max)
 
+    # --- second copies
+
+    @cached_property
+    def copy_queue(self) -> CopyQueue:
+        """The batches that wait for this broker's follower."""
+        return CopyQueue(self.config.copy_waiting_bytes_max)
+
+    @cached_property
+    def copy_leader(self) -> CopyLeader:
+        """Chooses this broker's follower, and sends it the batches of copied partitions."""
+        return CopyLeader(
+            metadata=self.metadata,
+            changes=self.changes,
+            brokers=self.outside.brokers,
+            queue=self.copy_queue,
+            backlog=CopyBacklog(
+                metadata=self.metadata,
+                queue=self.copy_queue,
+                partitions=self.open_partitions.copied,
+                cache=self.cache,
+                uploader=self.uploader,
+                trimmer=self.wal_trimmer,
+                upload_bytes=self.config.copy_upload_bytes,
+            ),
+            config_of=self.topics.config_of,
+            start_task=self.supervisor.start,
+            rng=self.outside.rng,
+            node_id=self.node_id,
+            broker_epoch=self.broker_epoch,
+        )
+
+    @cached_property
+    def copy_store(self) -> CopyStore:
+        """The copies that this broker holds as the follower of others."""
+        return CopyStore(
+            metadata=self.metadata,
+            cache=self.cache,
+            spill=self.outside.spill,
+            spill_bytes_max=self.config.copy_spill_bytes_max,
+            broker_epoch=self.broker_epoch,
+        )
+
     # --- uploads
 
     @cached_property
@@ -444,6 +498,7 @@ class Engine:
             cache=self.cache,
             appender=self.appender,
             admission=self.admission,
+            copies=self.copy_queue,
             config=self.config,
             last_upload=lambda: self.uploader.last_upload,
         )

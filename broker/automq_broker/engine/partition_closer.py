@@ -15,6 +15,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
+from itertools import filterfalse
 
 from automq_broker.concurrency.many_tasks import run_each
 from automq_broker.concurrency.time_slicer import Priority, run_sliced
@@ -40,6 +41,9 @@ _ROUNDS_WHILE_SERVING = 3
 
 _CLOSE_TRIES = 3
 
+_FOLLOWER_WAIT_S = 0.1
+"""How long a wave blocks other uploads while it waits for the follower. Replacing a follower needs an upload too."""
+
 _SETTLING_PAUSE_S = 0.25
 """The time between two looks at withdrawn partitions that wait for a marker or for their producer state."""
 
@@ -50,6 +54,11 @@ _LOADS_AT_ONCE = 200
 _WITHDRAWN_COST = 5
 
 Upload = Callable[[Collection[StreamId]], Awaitable[None]]
+
+
+def _waits_for_follower(partition: Partition) -> bool:
+    """Whether a partition whose batches are all in the WAL still has some that are not durable."""
+    return partition.is_copied and partition.is_held and partition.log.high_watermark < partition.log.end_offset
 
 
 class PartitionCloser:
@@ -167,8 +176,15 @@ class PartitionCloser:
                 if partition.is_held and is_to_go(partition):
                     self._open_partitions.stop_serving(partition)
                     going.append(partition)
+            await self._appender.wait_durable(is_copied=False)
+            if any(map(_waits_for_follower, going)):
+                await asyncio.wait([self._appender.wait_durable()], timeout=_FOLLOWER_WAIT_S)
+            waiting = list(filter(_waits_for_follower, going))
+            await self._close(upload, list(filterfalse(_waits_for_follower, going)) if waiting else going)
+        if waiting:
             await self._appender.wait_durable()
-            await self._close(upload, going)
+            async with self._uploader.alone() as upload:
+                await self._close(upload, waiting)
         self.waves_total += 1
         self.closed_total += len(going)
         return going

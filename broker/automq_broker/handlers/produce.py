@@ -11,7 +11,10 @@ Checks: `acks`, one v2 batch per partition, the CRC, the size, timestamps, seque
 ids from v13, and writes to internal topics. While transactions are not enabled in the cluster, transactional batches
 get TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
 
-`acks=1` and `acks=all` both mean durable. With `acks=0`, batches are appended in the same way but no response is sent,
+`acks=1` and `acks=all` both mean durable. They differ only while the broker has no follower: `acks=all` then gets
+NOT_ENOUGH_REPLICAS for a topic that was promised a second copy (`engine.copies.leader`).
+
+With `acks=0`, batches are appended in the same way but no response is sent,
 and an immediate error closes the connection. Such a request also holds its memory until its batches are durable or
 rejected, so that requests that wait for a full WAL stay within the memory limits.
 
@@ -41,6 +44,7 @@ from automq_broker.cluster.zone_traffic import Direction
 from automq_broker.concurrency.time_slicer import SLICE_COST
 from automq_broker.engine.partition import Appended, Partition
 from automq_broker.engine.produce.appender import Done
+from automq_broker.engine.produce.header_check import checked_header
 from automq_broker.engine.txn_verification import TransactionalProducer
 from automq_broker.handlers.authorization import Operation, permitted_topic, transactional_id_named
 from automq_broker.handlers.common.request_parts import WHOLE_PARTITIONS_MAX, parts_of
@@ -93,6 +97,9 @@ _COORDINATOR_ERRORS = {
     ErrorCode.NOT_COORDINATOR: ErrorCode.NOT_ENOUGH_REPLICAS,
     ErrorCode.CONCURRENT_TRANSACTIONS: ErrorCode.NOT_ENOUGH_REPLICAS,
 }
+_SINGLE_COPY = ClientFault(
+    ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, "The batch has only one copy: no other broker serves as a follower."
+)
 _ADMIN_CLIENT_ID = "__admin_client"
 _RECORDS = attrgetter("records")
 
@@ -105,7 +112,7 @@ class _PendingResponse(Deferred):
     It resolves when the last batch is durable or rejected; with None for acks=0.
     """
 
-    __slots__ = ("context", "has_usual", "is_silent", "left", "response")
+    __slots__ = ("context", "copied", "has_usual", "is_silent", "left", "response")
 
     def __init__(self, request: ProduceRequest, context: RequestContext) -> None:
         Deferred.__init__(self)
@@ -115,6 +122,19 @@ class _PendingResponse(Deferred):
         self.left = 1
         """The outstanding completions: one for the request with all its fast path batches, and one for each other batch."""
         self.has_usual = False
+        self.copied: tuple[tuple[str, TopicProduceResponse], ...] = ()
+        """The topics with fast path batches of copied partitions, by name."""
+
+    def check_copies(self) -> None:
+        """Like `arrived`, for the fast path batches of acks=all, which may have lost their follower while they waited."""
+        engine = self.context.services.engine
+        for name, topic in self.copied if engine.copy_queue.is_short else ():
+            if engine.copy_leader.is_promised(name):
+                topic.partition_responses = list(topic.partition_responses)
+                for row in topic.partition_responses:
+                    if not row.error_code:
+                        _refuse(row, _SINGLE_COPY, None)
+        self.arrived()
 
     def arrived(self) -> None:
         self.left -= 1
@@ -178,7 +198,8 @@ def _append_topics(
 def _when_durable(request: ProduceRequest, pending: _PendingResponse) -> _Result:
     if pending.has_usual:
         appender = pending.context.services.engine.appender
-        appender.when_durable(pending.arrived)
+        is_copied = bool(pending.copied)
+        appender.when_durable(pending.check_copies if is_copied and request.acks == -1 else pending.arrived, is_copied)
     else:
         pending.arrived()
     answer = pending.response if request.acks else _finish(request, pending.context, pending.response)
@@ -204,10 +225,13 @@ def _append_usual(
     has_refusals = context.connection_id in services.refused_batches.connections
     passes = partial(_waits_for_nothing, topic, context) if is_transactional or has_refusals else None
     accepted = AcceptedRows()
-    appender = services.engine.fast_appender
-    unusual = appender.append(name, batches, accepted, attributes, passes)
+    engine = services.engine
+    copied_before = engine.appender.copied_total
+    unusual = engine.fast_appender.append(name, batches, accepted, attributes, passes)
     if accepted:
         pending.has_usual = True
+        if engine.appender.copied_total != copied_before and not (pending.copied and pending.copied[-1][1] is topic):
+            pending.copied += ((name, topic),)
         if unusual is None and not topic.partition_responses:
             topic.partition_responses = accepted
         else:
@@ -286,9 +310,12 @@ def _produce(
     refused = context.services.refused_batches
     position = position_of(context.connection_id, topic, data.index, data.records)
     validated_partition: Partition | None = None
+    is_acks_all = request.acks == -1
 
     def done(outcome: Appended | BaseException) -> None:
-        if isinstance(outcome, Appended):
+        if isinstance(outcome, Appended) and is_acks_all and _lacks_promised_copy(validated_partition, context):
+            _refuse(row, _SINGLE_COPY, None)
+        elif isinstance(outcome, Appended):
             row.base_offset = outcome.base_offset
             row.log_append_time_ms = outcome.append_time_ms
             row.log_start_offset = outcome.log_start_offset
@@ -307,11 +334,21 @@ def _produce(
         if position is not None:
             refused.check(position)
         validated_partition = partition
+        if is_acks_all and _lacks_promised_copy(partition, context):
+            header = checked_header(data.records, partition.log)
+            context.services.engine.appender.refuse_copy(partition, header, "no other broker serves as a follower")
         _append(partition, data.records, done, request, context)
     except ClientFault as fault:
         if fault.code == ErrorCode.MESSAGE_TOO_LARGE and position is not None and validated_partition is not None:
             refused.expect_parts(position, validated_partition.log.producers)
         done(fault)
+
+
+def _lacks_promised_copy(partition: Partition | None, context: RequestContext) -> bool:
+    if partition is None or not partition.is_copied:
+        return False
+    engine = context.services.engine
+    return engine.copy_queue.is_short and engine.copy_leader.is_promised(partition.topic)
 
 
 def _append(partition: Partition, batch: Buffer, done: Done, request: ProduceRequest, context: RequestContext) -> None:

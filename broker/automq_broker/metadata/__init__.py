@@ -1,7 +1,7 @@
 """The cluster metadata as a state machine without I/O: brokers, topics, partition logs, S3 objects and configs.
 
-It also holds the feature levels, and `durability` says which brokers may lead a partition. `trash` keeps
-deleted topics until a deadline.
+It also holds the feature levels, and `durability` says which brokers may lead a partition. `copies` says which
+broker follows each leader, and `trash` keeps deleted topics until a deadline.
 A partition's log is called a stream.
 
 `State.decide` accepts or refuses a command (`commands`) by the rules in `control`, and changes nothing. It returns

@@ -266,7 +266,7 @@ class CreateTopic(Command[TopicCreated]):
     The sender chooses `topic_id`; a repeat with the same id and name
     succeeds.
 
-    `replication_factor` is only stored and reported: there is one log, which is durable in the WAL and the bucket.
+    A `replication_factor` above 1 asks for a second copy of the records that are not in the bucket yet (`durability`).
     `owners` has each partition's node if the client chose them; otherwise partitions are placed by load and rack.
     """
 

@@ -2,6 +2,9 @@
 
 A broker is regional if its WAL survives the loss of a zone. A regional partition opens only on a regional broker, and
 waits if none serves. A zonal partition belongs on a zonal broker, and uses a regional one if none serves.
+
+A zonal broker sends the batches of some topics to a follower (`copies`). In a cluster without a regional pool, that is
+also how it leads regional partitions.
 """
 
 from collections.abc import Collection, Mapping
@@ -11,6 +14,7 @@ from automq_broker.contract.durability import (
     DEFAULT_CONFIG,
     FEATURE,
     INTERNAL_CONFIG,
+    MIN_INSYNC_CONFIG,
     TOPIC_CONFIG,
     Durability,
     WalKind,
@@ -36,7 +40,14 @@ from automq_broker.metadata.records import (
     TopicTrashed,
     VolumeGivenUp,
 )
-from automq_broker.metadata.rows import NO_VOLUME, NodeRow, NodeStatus, ResourceType, is_trash_name
+from automq_broker.metadata.rows import (
+    NO_VOLUME,
+    REPLICATION_CONFIG,
+    NodeRow,
+    NodeStatus,
+    ResourceType,
+    is_trash_name,
+)
 from automq_broker.metadata.state_tables import StateTables
 from automq_broker.wire.codes import ErrorCode
 
@@ -124,7 +135,7 @@ class Policy:
         """Return the durability that a topic is to have. The topic need not exist yet."""
         if (configured := self._configured(ResourceType.TOPIC, topic, TOPIC_CONFIG)) is not None:
             return configured
-        if topic in INTERNAL_TOPICS or schemas_topic.is_owned(self._state, topic):
+        if self._is_internal(topic):
             if (configured := self._configured(ResourceType.BROKER, "", INTERNAL_CONFIG)) is not None:
                 return configured
             # Every acknowledgement of a share consumer waits for its state, and losing it only repeats deliveries.
@@ -132,13 +143,50 @@ class Policy:
                 return Durability.REGIONAL
         return self.default
 
+    def asks_for_copy(self, topic: str, replication_factor: int | None = None) -> bool:
+        """Whether a zonal broker is to send the topic's batches to a follower, in a cluster that makes copies.
+
+        A topic that does not exist yet needs its `replication_factor`.
+        """
+        configured = self._configured(ResourceType.TOPIC, topic, TOPIC_CONFIG)
+        if configured is None and self._is_internal(topic):
+            return self._configured(ResourceType.BROKER, "", INTERNAL_CONFIG) is not Durability.ZONAL
+        if (configured := configured or self._configured(ResourceType.BROKER, "", DEFAULT_CONFIG)) is not None:
+            return configured is Durability.REGIONAL
+        own, defaults = self._state.configs(ResourceType.TOPIC, topic), self._state.configs(ResourceType.BROKER, "")
+        factor = replication_factor or _number(own.get(REPLICATION_CONFIG))
+        min_insync = _number(own.get(MIN_INSYNC_CONFIG) or defaults.get(MIN_INSYNC_CONFIG))
+        return factor > 1 or min_insync > 1 or self.default is Durability.REGIONAL
+
+    def is_copied(self, node_id: int, topic: str) -> bool:
+        """Whether this broker would now open a partition of the topic as copied."""
+        return self.makes_copies and self.durability_of(node_id) is Durability.ZONAL and self.asks_for_copy(topic)
+
+    @property
+    def makes_copies(self) -> bool:
+        """Whether the feature level allows copies, and there is a second broker that could hold them."""
+        return len(self._state.nodes) > 1 and features.has_copies(self._state)
+
+    @property
+    def copies_across_zones(self) -> bool:
+        """Whether the cluster makes copies, and has brokers in two zones."""
+        return self.makes_copies and len({node.rack for node in self._state.nodes.values()} - {""}) > 1
+
     def allows(self, node_id: int, wanted: Durability) -> bool:
         """Whether a broker may lead a partition that wants this durability. Every placement obeys this rule."""
-        return wanted is Durability.ZONAL or self.durability_of(node_id) is Durability.REGIONAL
+        return (
+            wanted is Durability.ZONAL or self.durability_of(node_id) is Durability.REGIONAL or self._copies_suffice()
+        )
+
+    def _copies_suffice(self) -> bool:
+        """Whether regional partitions may be on zonal brokers. They leave a drained pool only for a copy in another zone."""
+        if not self.makes_copies:
+            return False
+        return not self.has_brokers(Durability.REGIONAL) or (self.copies_across_zones and not self.has_regional_pool())
 
     def may_lead(self, node_id: int, topic: str) -> bool:
         """Whether a broker may lead a partition of this topic. COST: most answers need no look at the other brokers."""
-        return self.allows(node_id, Durability.REGIONAL) or self.allows(node_id, self.wanted(topic))
+        return self.durability_of(node_id) is Durability.REGIONAL or self.allows(node_id, self.wanted(topic))
 
     def leaders(
         self,
@@ -189,12 +237,21 @@ class Policy:
         values = {each[TOPIC_CONFIG] for (_, name), each in rows if TOPIC_CONFIG in each and not is_trash_name(name)}
         return any(parse(each) is Durability.REGIONAL for each in values if each)
 
+    def _is_internal(self, topic: str) -> bool:
+        return topic in INTERNAL_TOPICS or schemas_topic.is_owned(self._state, topic)
+
     def _is_cordoned(self, node_id: int) -> bool:
         return node_id == self._draining or self._state.is_cordoned(node_id)
 
     def _configured(self, kind: ResourceType, resource: str, name: str) -> Durability | None:
         value = self._state.configs(kind, resource).get(name)
         return None if value is None else parse(value)
+
+
+def _number(text: str | None) -> int:
+    """Return the number in a config, or 1. Earlier releases stored any text that the admin API was given."""
+    digits = (text or "").strip().removeprefix("+")
+    return int(digits) if digits.isdecimal() else 1
 
 
 def check_configs(state: StateTables, kind: int, resource: str, changed: Mapping[str, str]) -> None:
@@ -206,13 +263,14 @@ def check_configs(state: StateTables, kind: int, resource: str, changed: Mapping
             reason = "it can be set only for all brokers"
         elif durability is None:
             reason = f"String must be one of: {', '.join(Durability)}"
-        elif durability is Durability.REGIONAL and not policy.has_brokers(Durability.REGIONAL):
+        elif durability is Durability.ZONAL or policy.has_brokers(Durability.REGIONAL) or policy.copies_across_zones:
+            continue
+        elif features.has_copies(state):
             reason = (
-                "no broker has a regional WAL. Add brokers with a WAL in the bucket or on a regional disk "
-                "(spec.secondPool, or automq up --second-pool)"
+                "it needs brokers in two zones (broker.rack), or brokers with a WAL in the bucket or on a regional disk"
             )
         else:
-            continue
+            reason = "no broker has a regional WAL, and second copies are off until the upgrade's last step"
         raise ClientFault(ErrorCode.INVALID_CONFIG, f"Invalid value {changed[name]} for configuration {name}: {reason}")
 
 

@@ -44,7 +44,7 @@ TOPIC_VERSION: Final = "topic.version"
 _NOT_IN_OLDER_RELEASES: Final = (TOPIC_VERSION, "restore.version", "schema.version")
 
 REQUIRED: Final = ("link.version", durability.FEATURE, *_NOT_IN_OLDER_RELEASES)
-"""The features that this release always uses at level 1. `controller.election.required_levels` stores that level.
+"""The features that this release always uses at level 1 or above. `controller.election.required_levels` stores that level.
 
 They are still reported, because the last release reads their levels and checks which brokers support them.
 """
@@ -83,6 +83,7 @@ FEATURES: Final[Mapping[str, Feature]] = {
     SHARE_VERSION: Feature(lowest=0, highest=2, first=0),
     STREAMS_VERSION: Feature(lowest=0, highest=1, first=0),
     **dict.fromkeys(REQUIRED, Feature(lowest=1, highest=1, first=1)),
+    durability.FEATURE: Feature(lowest=1, highest=durability.COPY_LEVEL, first=1),
 }
 """The features that this release supports. Levels of metadata.version are Kafka's: 7 is 3.3-IV3, 30 is 4.3-IV0, and
 33 is 4.4-IV2.
@@ -95,6 +96,7 @@ _ENABLED_BY: Final = {
     (SHARE_VERSION, 1): "share groups",
     (SHARE_VERSION, _DEAD_LETTERS_LEVEL): "dead-letter topics",
     (STREAMS_VERSION, 1): "streams groups",
+    (durability.FEATURE, durability.COPY_LEVEL): "second copies of replicated and internal topics",
     (METADATA_VERSION, CIDR_ACLS_LEVEL): "address ranges in ACLs",
     (METADATA_VERSION, UNREGISTER_CONTROLLER_LEVEL): "the UnregisterController API",
 }
@@ -188,6 +190,11 @@ def has_had_share_groups(state: StateTables) -> bool:
 def has_dead_letters(state: StateTables) -> bool:
     """Whether share.version allows dead-letter topics."""
     return (FEATURE_LEVELS.get(state, SHARE_VERSION) or 0) >= _DEAD_LETTERS_LEVEL
+
+
+def has_copies(state: StateTables) -> bool:
+    """Whether durability.version allows second copies."""
+    return (FEATURE_LEVELS.get(state, durability.FEATURE) or 0) >= durability.COPY_LEVEL
 
 
 def check_group_configs(state: StateTables, upserts: Mapping[str, str]) -> None:
@@ -297,6 +304,11 @@ def _refusal(update: Update, present: int, brokers: Sequence[_BrokerLevels]) -> 
 
 def _still_used(state: StateTables, update: Update) -> str | None:
     """Return a message if the update turns off a feature that the cluster's links, configs or ACLs need."""
+    if update.name == durability.FEATURE and update.level < durability.COPY_LEVEL and has_copies(state):
+        return (
+            f"Invalid update version {update.level} for feature {update.name}. This level cannot be lowered. To stop "
+            f"copying a topic, set {durability.TOPIC_CONFIG}={durability.Durability.ZONAL}."
+        )
     if update.name == SHARE_VERSION and update.level < _DEAD_LETTERS_LEVEL and (used := _dead_letter_groups(state)):
         return (
             f"Invalid update version {update.level} for feature {update.name}. Delete {DEAD_LETTER_TOPIC} of these "

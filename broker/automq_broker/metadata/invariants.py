@@ -143,7 +143,7 @@ def _streams(state: State, stream_ids: Iterable[int]) -> Iterator[Finding]:
 def _wrong_owner(state: State, stream: Stream) -> str | None:
     owner = state.nodes.get(stream.owner)  # type: ignore[call-overload]
     if not stream.is_open:
-        return None if stream.owner == NO_NODE else "a closed stream has no owner"
+        return None if stream.owner == NO_NODE and not stream.is_copied else "a closed stream has no owner"
     if stream.is_settled:
         return "a settled stream is closed"
     if owner is None:

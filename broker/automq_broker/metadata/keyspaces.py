@@ -25,7 +25,7 @@ from automq_broker.metadata.keyspace import (
     json_of,
 )
 from automq_broker.metadata.link_rows import Gap, Link
-from automq_broker.metadata.rows import ResourceType
+from automq_broker.metadata.rows import NO_NODE, ResourceType
 from automq_broker.security.acls import Acl, parse_acl
 
 K = TypeVar("K")
@@ -69,6 +69,33 @@ class PodVolume:
     handle: str
     own_handle: str
     """The handle that the broker's last node reported, which differs from `handle` after a move."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Pairing:
+    """The follower of one leader process. It counts only while `broker_epoch` is the leader's confirmed WAL epoch."""
+
+    broker_epoch: int
+    number: int
+    """It grows with each choice that the leader process makes."""
+    follower_id: int = NO_NODE
+    follower_epoch: int = 0
+    is_granted: bool = False
+    """Whether the controller has asked the follower to take over."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TakenStreams:
+    """The streams that followers took from a node, and the broker epoch of the last process that lost some."""
+
+    broker_epoch: int
+    stream_ids: tuple[int, ...]
+    """Sorted."""
+
+    def has(self, stream_id: int) -> bool:
+        """Whether the stream is one of them."""
+        place = bisect_right(self.stream_ids, stream_id)
+        return place > 0 and self.stream_ids[place - 1] == stream_id
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -159,6 +186,12 @@ POD_VOLUMES: Final = _declare("pod-volumes", key=INTEGER, value=json_of(PodVolum
 
 ZONAL_VOLUMES: Final = _declare("zonal-volumes", key=INTEGER, value=TEXT)
 """The handle of each WAL that is declared regional, but whose volume cannot leave its zone, by node id."""
+
+PAIRINGS: Final = _declare("pairings", key=INTEGER, value=json_of(Pairing, cached=4096))
+"""The follower of each leader, by the leader's node id. See `copies`."""
+
+TAKEN_STREAMS: Final = _declare("taken-streams", key=INTEGER, value=json_of(TakenStreams, cached=64))
+"""By node id, the streams of which that node's WAL may have batches that were never acknowledged. See `copies`."""
 
 TAKEOVERS: Final = _declare("takeovers", key=TEXT, value=_BOOLEAN)
 """Written by earlier releases, and no longer read. The name stays taken."""

@@ -196,6 +196,11 @@ class StreamOpened:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class CopiedStreamOpened(StreamOpened):
+    """The metadata record that opens a partition's log for a leader epoch in which its batches also go to a follower."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class StreamClosed:
     """The metadata record that says that a partition's log is completely in S3 and no broker writes to it.
 
@@ -301,6 +306,7 @@ Record = (
     | ConfigsChanged
     | StreamsAssigned
     | StreamOpened
+    | CopiedStreamOpened
     | StreamClosed
     | BlockLeased
     | BlockRetired

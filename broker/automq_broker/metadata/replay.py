@@ -20,6 +20,7 @@ from automq_broker.metadata.records import (
     BlockRetired,
     ClusterStopping,
     ConfigsChanged,
+    CopiedStreamOpened,
     NodeForgotten,
     NodeRegistered,
     NodeStatusChanged,
@@ -260,6 +261,7 @@ def _stream_opened(state: StateTables, record: StreamOpened) -> None:
     stream = state.streams.own(record.stream_id)
     stream.epoch = record.epoch
     stream.is_open = True
+    stream.is_copied = isinstance(record, CopiedStreamOpened)
     state.count_placement(stream.assigned, stream.owner, -1)
     stream.owner = record.node_id
     state.count_placement(stream.assigned, stream.owner, 1)
@@ -272,7 +274,7 @@ def _stream_opened(state: StateTables, record: StreamOpened) -> None:
 
 def _stream_closed(state: StateTables, record: StreamClosed) -> None:
     stream = state.streams.own(record.stream_id)
-    stream.is_open = False
+    stream.is_open = stream.is_copied = False
     state.count_placement(stream.assigned, stream.owner, -1)
     stream.owner = NO_NODE
     state.count_placement(stream.assigned, stream.owner, 1)
@@ -417,6 +419,7 @@ _APPLY: Final[dict[type, Callable[[StateTables, Any], None]]] = {
     ConfigsChanged: _configs_changed,
     StreamsAssigned: _streams_assigned,
     StreamOpened: _stream_opened,
+    CopiedStreamOpened: _stream_opened,
     StreamClosed: _stream_closed,
     BlockLeased: _block_leased,
     BlockRetired: _block_retired,

@@ -219,7 +219,7 @@ class TopicRow:
 
     @property
     def replication_factor(self) -> int:
-        """The requested replication factor. Only one copy exists, which is durable by itself."""
+        """The requested replication factor. `durability.Policy` says whether the topic gets a second copy."""
         stored = self.configs.get(REPLICATION_CONFIG, "")
         return int(stored) if stored.isdecimal() else 1  # earlier releases stored any text that the admin API was given
 

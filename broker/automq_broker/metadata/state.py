@@ -37,7 +37,8 @@ from automq_broker.metadata.commands import (
     TakeOverNode,
     UnfenceNode,
 )
-from automq_broker.metadata.control import links, nodes, objects, points, streams, topics, trash
+from automq_broker.metadata.control import copies, links, nodes, objects, points, streams, topics, trash
+from automq_broker.metadata.copies import ClearTakenStreams, CloseFromCopy, GrantCopyTakeover, SetFollower
 from automq_broker.metadata.decision import Decision
 from automq_broker.metadata.links import (
     ChangeLinkedTopics,
@@ -80,6 +81,10 @@ _RULES: Final[dict[type, Callable[[Any, Any], Decision[Any]]]] = {
     ReplaceObjects: objects.replace,
     RetireBlock: objects.retire,
     ForgetObjects: objects.forget,
+    SetFollower: copies.set_follower,
+    GrantCopyTakeover: copies.grant_takeover,
+    CloseFromCopy: copies.close_from_copy,
+    ClearTakenStreams: copies.clear_taken,
     RestoreTopic: trash.restore,
     PurgeTopic: trash.purge,
     ReleaseHold: trash.release_hold,

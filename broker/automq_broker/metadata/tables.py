@@ -150,8 +150,8 @@ class Stream:
     """
 
     __slots__ = (
-        "assigned", "cells", "committed_end", "ends", "epoch", "is_open", "opener_epoch", "opens", "owner",
-        "partition", "start_offset", "stream_id", "topic_id",
+        "assigned", "cells", "committed_end", "ends", "epoch", "is_copied", "is_open", "opener_epoch", "opens",
+        "owner", "partition", "start_offset", "stream_id", "topic_id",
     )  # fmt: skip
 
     def __init__(self, stream_id: int, topic_id: UUID, partition: int, assigned: int) -> None:
@@ -161,6 +161,8 @@ class Stream:
         self.assigned = assigned
         self.epoch: int = NEVER_OPENED
         self.is_open = False
+        self.is_copied = False
+        """Whether the owner sends the stream's batches to its follower. It is fixed for a leader epoch."""
         self.owner: int = NO_NODE
         self.opener_epoch = 0
         self.start_offset = 0
@@ -178,7 +180,7 @@ class Stream:
         """An independent copy, for a draft."""
         other = Stream(self.stream_id, self.topic_id, self.partition, self.assigned)
         other.epoch, other.is_open, other.owner = self.epoch, self.is_open, self.owner
-        other.opener_epoch = self.opener_epoch
+        other.opener_epoch, other.is_copied = self.opener_epoch, self.is_copied
         other.start_offset, other.committed_end = self.start_offset, self.committed_end
         other.opens, other.ends, other.cells = self.opens[:], self.ends[:], self.cells[:]
         return other

@@ -16,6 +16,7 @@ from automq_broker.controller.log.loader import load_state
 from automq_broker.engine.wal.rollback_check import first_of_epoch
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId, StreamId
+from automq_broker.metadata import copies
 from automq_broker.metadata.control.nodes import NAMED_STREAMS_MAX, describe
 from automq_broker.metadata.queries.epoch_history import Tail, judge_tail
 from automq_broker.metadata.rows import NodeStatus, Volume
@@ -109,6 +110,7 @@ def _ended_later(state: State, node_id: NodeId, history: History) -> list[Stream
         stream
         for stream_id, epoch in history.last_epochs.items()
         if (stream := state.streams.get(stream_id)) is not None
+        and not copies.is_taken(state, node_id, stream_id)
         and judge_tail(stream, node_id, epoch, history.ends[stream_id]) is Tail.SHORT
     ]
 

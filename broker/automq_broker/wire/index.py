@@ -149,6 +149,7 @@ PRIVATE_APIS: dict[int, ApiEntry] = {
     20012: ApiEntry(20012, "AppendDeadLetters", 0, 0, 0, False, "k20012_append_dead_letters"),
     20013: ApiEntry(20013, "EraseStep", 0, 0, 0, False, "k20013_erase_step"),
     20014: ApiEntry(20014, "CutStep", 0, 0, 0, False, "k20014_cut_step"),
+    20015: ApiEntry(20015, "CopyBatches", 0, 0, 0, False, "k20015_copy_batches"),
     20020: ApiEntry(20020, "DescribeLinkProgress", 0, 0, 0, False, "k20020_describe_link_progress"),
     20021: ApiEntry(20021, "LinkedGroups", 0, 0, 0, False, "k20021_linked_groups"),
     20030: ApiEntry(20030, "ReadBatchHeaders", 0, 0, 0, False, "k20030_read_batch_headers"),

@@ -28,6 +28,7 @@ from automq_broker.controller.log.image import MetadataImage
 from automq_broker.kernel.errors import AutomqError, Corrupt, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
 from automq_broker.kernel.steps import mapped
+from automq_broker.metadata import copies
 from automq_broker.metadata.commands import (
     AdvanceStart,
     AllocateObjectIds,
@@ -136,9 +137,12 @@ class MetadataService:
             term = None
         if term is None or node is None:
             return self._heartbeat_answer(ErrorCode.NOT_CONTROLLER, _NOT_HERE)
-        if known_epoch > request.broker_epoch or node_id in self._image.state.forgotten:
+        is_replaced = copies.is_replaced(self._image.state, node_id, request.broker_epoch)
+        if known_epoch > request.broker_epoch or node_id in self._image.state.forgotten or is_replaced:
             message = (
-                f"EPOCH_GONE: node {node_id} is at broker epoch {known_epoch} or forgotten, not {request.broker_epoch}"
+                f"EPOCH_GONE: the follower of node {node_id} has taken over its copied partitions"
+                if is_replaced
+                else f"EPOCH_GONE: node {node_id} is at broker epoch {known_epoch} or forgotten, not {request.broker_epoch}"
             )
             return self._heartbeat_answer(ErrorCode.STALE_BROKER_EPOCH, message)
         load, now = load_of(request), self._clock.monotonic()

@@ -1,6 +1,8 @@
 """Gives the WAL of a broker that is silent, or has alone lost the bucket, to a surviving broker, if that WAL is in a bucket.
 
-Nothing here affects safety: the survivor seals the WAL, so a wrong guess costs the broker a restart and no record.
+A silent broker with a disk keeps its WAL, but the same rules let its follower take over its copied partitions.
+
+Nothing here affects safety: the survivor seals the WAL or its copy, so a wrong guess costs the broker a restart and no record.
 These rules keep a controller that is itself cut off, or a bucket that fails for everyone, from causing takeovers:
 
 - The controller must hear a strict majority of the brokers. Brokers that were taken over count as unheard.
@@ -14,6 +16,7 @@ administrator has started.
 """
 
 import asyncio
+import contextlib
 import logging
 import math
 from collections.abc import Awaitable, Callable
@@ -33,10 +36,11 @@ from automq_broker.controller.config import ClusterConfig, Identity
 from automq_broker.controller.log.image import MetadataImage
 from automq_broker.kernel.errors import AutomqError, NotMine, Retry
 from automq_broker.kernel.ids import NodeId
-from automq_broker.metadata import takeovers
+from automq_broker.metadata import copies, takeovers
 from automq_broker.metadata.commands import TakeOverNode
+from automq_broker.metadata.copies import GrantCopyTakeover
 from automq_broker.metadata.durability import wal_of
-from automq_broker.metadata.rows import NodeRow, NodeStatus
+from automq_broker.metadata.rows import NO_NODE, NodeRow, NodeStatus
 from automq_broker.metadata.state import State
 from automq_broker.ports import Bucket, Clock, NotController
 
@@ -54,6 +58,12 @@ _REASONS = {NodeStatus.ACTIVE: "lost-the-bucket", NodeStatus.RESCUING: "survivor
 def has_wal_in_bucket(state: State, node: NodeRow) -> bool:
     """Whether other brokers can read this broker's WAL without its machine."""
     return wal_of(state, node).kind is durability.WalKind.BUCKET
+
+
+def needs_no_volume(state: State, node: NodeRow) -> bool:
+    """Whether other brokers can take over some of this broker's partitions without its machine."""
+    pairing = copies.pairing_of(state, node)
+    return has_wal_in_bucket(state, node) or (pairing is not None and pairing.follower_id != NO_NODE)
 
 
 def is_majority(state: State, heard: list[NodeRow]) -> bool:
@@ -103,7 +113,8 @@ class TakeoverGrants:
                     each.incarnation: known.get(each.incarnation) or TakeoverAttempts() for each in suspects
                 }
                 for node in suspects:
-                    watches[node] = before.pop(node) if node in before else group.create_task(self._watch(node))
+                    watch_of = self._watch if has_wal_in_bucket(self._image.state, node) else self._watch_leader
+                    watches[node] = before.pop(node) if node in before else group.create_task(watch_of(node))
                 for watch in before.values():
                     watch.cancel()
                 seq = self._image.seq
@@ -113,7 +124,7 @@ class TakeoverGrants:
 
     def _suspects(self) -> list[NodeRow]:
         state = self._image.state
-        return [
+        return [node for node in state.nodes.values() if copies.grant_for(state, node) is not None] + [
             node
             for node in state.nodes.values()
             if node.status in _SILENT or takeovers.survivor_for(node) or self._is_stalled(node)
@@ -139,6 +150,27 @@ class TakeoverGrants:
             else:
                 await self._grant(node, is_unattended)
                 await asyncio.sleep(_POLL_S)
+
+    async def _watch_leader(self, node: NodeRow) -> None:
+        """Let a fenced broker's follower take over once all rules allow it. This is cancelled when that is not due."""
+        while True:
+            if self._grant_to_follower(node) is None:
+                await asyncio.sleep(_POLL_S)
+            elif await self._may_be_healthy(node, _CALL_S):
+                await asyncio.sleep(self._config.session_s)
+            elif (grant := self._grant_to_follower(node)) is not None:
+                _log.warning("takeover granted to the follower node=%d reason=silent", node.node_id)
+                with contextlib.suppress(NotController, Retry):  # the next attempt starts from the metadata
+                    answered = self._term.enqueue(grant)
+                    answered.add_done_callback(lambda done: done.cancelled() or done.exception())
+                    await asyncio.wait([answered])
+                await asyncio.sleep(_POLL_S)
+
+    def _grant_to_follower(self, node: NodeRow) -> GrantCopyTakeover | None:
+        state = self._image.state
+        is_silent = node.node_id != self._identity.node_id and not self._is_heard(node, self._config.session_s)
+        is_allowed = is_silent and self._is_committing() and is_majority(state, self._heard(state))
+        return copies.grant_for(state, node) if is_allowed else None
 
     async def _may_be_healthy(self, silent: NodeRow, call_s: float) -> bool:
         return any(await asyncio.gather(self._is_responding(silent, call_s), self._is_across_a_cut(silent)))

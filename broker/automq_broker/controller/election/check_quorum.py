@@ -9,7 +9,7 @@ import math
 
 from automq_broker.cluster.sessions import Sessions
 from automq_broker.concurrency.backoff import Backoff
-from automq_broker.controller.active.takeover_grants import has_wal_in_bucket
+from automq_broker.controller.active.takeover_grants import has_wal_in_bucket, needs_no_volume
 from automq_broker.controller.config import ClusterConfig
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.rows import NodeRow, NodeStatus
@@ -53,7 +53,7 @@ def lost_with(state: State, ousted: NodeId | None, node_id: NodeId, config: Clus
 
 
 def _may_be_taken_over(state: State, node: NodeRow, config: ClusterConfig) -> bool:
-    return config.survivors_take_over and has_wal_in_bucket(state, node)
+    return config.survivors_take_over and needs_no_volume(state, node)
 
 
 def _is_fenced(state: State, node_id: NodeId) -> bool:

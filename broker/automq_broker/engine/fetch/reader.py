@@ -105,7 +105,7 @@ class Reader:
         load_producers: Callable[[Partition], Awaitable[None]],
         writer: WalWriter,
         device: WalDevice,
-        when_ownership_confirmed: Callable[[Callable[[], None]], None],
+        when_ownership_confirmed: Callable[[Partition, Callable[[], None]], None],
     ) -> None:
         self._cache = cache
         self._cold = cold
@@ -269,13 +269,13 @@ class Reader:
         return ClientFault(ErrorCode.KAFKA_STORAGE_ERROR, reason)
 
     async def _confirm_end(self, partition: Partition, offset: Offset) -> None:
-        """Confirm that this broker still owns its WAL, then raise OFFSET_OUT_OF_RANGE if `offset` is beyond the log's end.
+        """Confirm that this broker is still the leader, then raise OFFSET_OUT_OF_RANGE if `offset` is beyond the log's end.
 
         SAFETY: that error makes consumers restart or skip records, and a broker that was replaced without noticing
         lacks the newer records.
         """
         confirmed = asyncio.Event()
-        self._when_ownership_confirmed(confirmed.set)
+        self._when_ownership_confirmed(partition, confirmed.set)
         await confirmed.wait()
         if offset > partition.log.end_offset:
             raise ClientFault(ErrorCode.OFFSET_OUT_OF_RANGE)

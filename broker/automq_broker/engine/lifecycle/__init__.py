@@ -12,6 +12,7 @@ A start (`startup.start`):
 A stop (`assembly.broker.Broker.stop`) moves the partitions to other brokers in waves (`controlled_shutdown`) and
 disconnects the clients. `startup.stop` then uploads everything, closes the streams and marks the WAL clean. `takeover`
 and `takeover_epochs` do that last step for a dead broker, and `survivor` runs them when the controller asks this broker.
+`copy_takeover` needs no WAL: it takes a dead broker's copied partitions from the copy that this broker holds.
 
 A command that is refused for its broker epoch (`fencing`), a heartbeat with the same result, and a WAL device that
 fails or hangs (`engine.wal.health_check`) are reported to `engine.task_supervisor`. `assembly.run` then disconnects the

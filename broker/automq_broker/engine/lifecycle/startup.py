@@ -5,7 +5,8 @@ Every step can be repeated after a crash.
 Start: read the WAL superblock -> reach the controller -> register (broker epoch) -> write a superblock with that epoch
 -> scan -> confirm -> open streams at epoch + 1 -> replay above their committed ends -> report recovered -> serve.
 
-Stop: flush -> close streams -> mark the WAL clean -> report stopped. The order of the steps must not change.
+Stop: flush -> close streams -> mark the WAL clean -> report stopped -> follow until the leaders have moved on. The order
+of the steps must not change.
 """
 
 import asyncio
@@ -17,7 +18,9 @@ from automq_broker.contract.durability import Durability
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.dependencies import Budgets, EngineDependencies, Identity, TopicSettings
 from automq_broker.engine.engine import Engine
+from automq_broker.engine.lifecycle.copy_takeover import CopyTakeovers, wait_for_leaders
 from automq_broker.engine.lifecycle.fencing import EpochFencedMetadata
+from automq_broker.engine.lifecycle.taken_streams import release_taken_streams
 from automq_broker.engine.produce.backpressure_log import log_backpressure
 from automq_broker.engine.producer_state.loader import expire_producers
 from automq_broker.engine.task_supervisor import Supervisor
@@ -49,6 +52,9 @@ class RunningEngine:
     recovered_batches: int = 0
     moves: asyncio.Task[None]
     """The task that closes partitions that move to other brokers."""
+    pairing: asyncio.Task[None]
+    """The task that keeps a follower for this broker. It runs until everything is flushed."""
+    copy_takeovers: CopyTakeovers
     chores: list[asyncio.Task[None]] = field(default_factory=list)
     """The maintenance tasks, which a stop cancels first."""
     heartbeats: asyncio.Task[None] | None = None
@@ -106,8 +112,13 @@ def _start_work(engine: Engine, recovered_batches: int) -> RunningEngine:
     supervisor.start("write-ahead log", watch)
     supervisor.start("upload", engine.uploader.run())
     supervisor.start("producer ids", engine.producer_ids.run())
+    pairing = supervisor.start("choice of a follower", engine.copy_leader.run(engine.open_partitions.has_had_copied))
+    supervisor.start("copies of other brokers", engine.copy_store.run())
+    copy_takeovers = CopyTakeovers(engine)
     expiry = expire_producers(engine.open_partitions, config.producer_check_interval_s, clock)
     chores = [
+        supervisor.start("takeovers from copies", copy_takeovers.run()),
+        supervisor.start("release of taken streams", release_taken_streams(engine, engine.appender.durable_lsn)),
         supervisor.start("retention", engine.retention.run()),
         supervisor.start("compaction", engine.compactor.run()),
         supervisor.start("erasure in objects", engine.object_eraser.run()),
@@ -123,7 +134,14 @@ def _start_work(engine: Engine, recovered_batches: int) -> RunningEngine:
         supervisor.start("producer expiry", expiry),
         supervisor.start("fill of the write-ahead log", log_backpressure(engine.admission)),
     ]
-    return RunningEngine(engine=engine, recovered_batches=recovered_batches, moves=moves, chores=chores)
+    return RunningEngine(
+        engine=engine,
+        recovered_batches=recovered_batches,
+        moves=moves,
+        pairing=pairing,
+        copy_takeovers=copy_takeovers,
+        chores=chores,
+    )
 
 
 async def stop(running: RunningEngine, *, keeps_partitions: bool = False) -> None:
@@ -136,8 +154,8 @@ async def stop(running: RunningEngine, *, keeps_partitions: bool = False) -> Non
     await _end(running.chores)
     engine = running.engine
     await flush(engine)
-    if running.heartbeats is not None:  # a heartbeat after NodeStopped would be refused as fenced
-        await _end([running.heartbeats])
+    # A heartbeat or a choice of a follower after NodeStopped would be refused as fenced.
+    await _end([running.pairing] if running.heartbeats is None else [running.pairing, running.heartbeats])
     await engine.metadata.submit(
         NodeStopped(
             node_id=engine.node_id,
@@ -146,6 +164,7 @@ async def stop(running: RunningEngine, *, keeps_partitions: bool = False) -> Non
             keeps_partitions=keeps_partitions,
         )
     )
+    await wait_for_leaders(engine)
 
 
 async def _end(tasks: Sequence[asyncio.Task[None]]) -> None:

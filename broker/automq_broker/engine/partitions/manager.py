@@ -3,7 +3,7 @@
 Reconciliation is level-triggered: for every metadata record, the affected topics are compared with the open partitions,
 so a missed or repeated notification changes nothing. Each stream is opened with one command (epoch + 1), and served
 only after that is confirmed. A partition assigned to another node is `unwanted` until `engine.partition_closer` closes
-it.
+it. So is a partition that must begin or stop being copied, which is then opened here again.
 
 A partition of a trashed topic is `withdrawn`: clients cannot use it, but it takes transaction markers until the closer
 settles it. If the topic is restored first, the partition is closed, and opened again like any other.
@@ -13,6 +13,7 @@ import asyncio
 import uuid
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
+from operator import attrgetter
 
 from automq_broker.cache.tail import TailCache
 from automq_broker.concurrency.many_tasks import run_each
@@ -27,17 +28,23 @@ from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.log.batch_validation import LogSettings
 from automq_broker.log.partition import PartitionLog
 from automq_broker.log.producer_budget import ProducerBudget
-from automq_broker.metadata import durability, links, restored, trash
+from automq_broker.metadata import copies, durability, features, links, restored, trash
 from automq_broker.metadata import records as meta_records
 from automq_broker.metadata.commands import CloseStream, Opened, OpenStream
 from automq_broker.metadata.keyspace import is_keyspace
+from automq_broker.metadata.keyspaces import FEATURE_LEVELS, SCHEMA_REGISTRIES
 from automq_broker.metadata.rows import NO_NODE, NodeStatus, PartitionRow, ResourceType, StreamRow, TopicRow
+from automq_broker.metadata.tables import Stream
 from automq_broker.ports import Metadata
 
 _OPENS_AT_ONCE = 20_000
 """The number of streams opened concurrently. The controller batches their commands into a few commits."""
 
 _TOPIC_COST, _COMPARISON_COST, _CALLBACKS_COST = 20, 4, 5
+
+_COPY_KEYSPACES = frozenset({FEATURE_LEVELS.resource, SCHEMA_REGISTRIES.resource})
+_RESOURCE = attrgetter("resource_type", "resource_name")
+_BROKER_CHANGES = meta_records.NodeRegistered, meta_records.NodeForgotten, meta_records.VolumeGivenUp
 
 LogSettingsOf = Callable[[TopicRow], LogSettings]
 """Resolves a topic's log settings: its own configs override the broker's."""
@@ -83,7 +90,9 @@ class OpenPartitions:
         self._closed_callbacks: list[Callable[[Partition], None]] = []
         self._dirty: dict[uuid.UUID, None] = {}
         self._held_back: dict[uuid.UUID, None] = {}
-        """The regional topics with a partition that is assigned to this zonal broker, which may not open it."""
+        """The topics with a partition that is assigned to this broker, which may not open it now."""
+        self._reopening: set[StreamId] = set()
+        """The unwanted partitions that must begin or stop being copied."""
         self._all_dirty = self._has_deleted = False
         self._wake = asyncio.Event()
         self._has_unwanted = asyncio.Event()
@@ -103,6 +112,8 @@ class OpenPartitions:
         """Set when a partition is withdrawn or its topic is restored. The closer clears it."""
         self.by_name: dict[tuple[str, int], Partition] = {}
         self.by_stream: dict[StreamId, Partition] = {}
+        self.copied: dict[StreamId, Partition] = {}
+        self.has_had_copied = asyncio.Event()
 
     def on_opened(self, callback: Callable[[Partition], None], *, also_withdrawn: bool = False) -> None:
         """Register a callback for every partition that is announced from now on. Callbacks run in registration order."""
@@ -168,23 +179,25 @@ class OpenPartitions:
 
         This is for a takeover: the partitions are not reopened or served, only uploaded and closed.
         """
-        state = self._metadata.state
-        held = []
-        for stream in state.open_streams_of(self._node_id):
-            topic = state.stored_topic(stream.topic_id)
-            assert topic is not None  # a topic and its streams are one commit
-            row = stream.row()
-            opened = Opened(stream_epoch=row.epoch, start_offset=row.start_offset, committed_end=row.committed_end)
-            partition = self._register(topic, row.partition, row, opened)
-            partition.is_open = partition.takes_markers = False
-            held.append((partition, row.committed_end))
-        return held
+        held = map(self.hold, self._metadata.state.open_streams_of(self._node_id))
+        return [(partition, partition.replay_from) for partition in held]
+
+    def hold(self, stream: Stream) -> Partition:
+        """Hold an open stream of a dead node at its current epoch, without serving it."""
+        topic = self._metadata.state.stored_topic(stream.topic_id)
+        assert topic is not None  # a topic and its streams are one commit
+        row = stream.row()
+        opened = Opened(stream_epoch=row.epoch, start_offset=row.start_offset, committed_end=row.committed_end)
+        partition = self._register(topic, row.partition, row, opened)
+        partition.is_open = partition.takes_markers = False
+        return partition
 
     def applied(self, records: Sequence[meta_records.Record]) -> None:
         """Mark the topics that committed metadata records affect. The controller's loop calls this, and it never waits."""
         self._stop_serving_deleted(records)
         self._withdraw_trashed(records)
         self._retry_held_back(records)
+        self._follow_copy_rules(records)
         for record in records:
             match record:
                 case meta_records.TopicAdded() | meta_records.PartitionsAdded() | meta_records.TopicRemoved():
@@ -215,6 +228,13 @@ class OpenPartitions:
         if self._held_back and any(map(durability.affects_placement, records)):
             self._dirty.update(self._held_back)
             self._held_back.clear()
+
+    def _follow_copy_rules(self, records: Sequence[meta_records.Record]) -> None:
+        """Mark all topics if something other than their configs may have changed which of them are copied."""
+        if features.has_copies(self._metadata.state) and (self.copied or len(self._metadata.state.nodes) > 1):
+            configs = meta_records.of_kind(records, meta_records.ConfigsChanged)
+            self._all_dirty |= not _COPY_KEYSPACES.isdisjoint(map(_RESOURCE, configs))
+            self._all_dirty |= bool(meta_records.of_kind(records, *_BROKER_CHANGES))
 
     def _stop_serving_deleted(self, records: Sequence[meta_records.Record]) -> None:
         """Stop serving deleted topics.
@@ -304,9 +324,11 @@ class OpenPartitions:
         return partition is not None and (not partition.takes_markers or self.is_unwanted(partition))
 
     def is_unwanted(self, partition: Partition) -> bool:
-        """Whether the partition is served here and assigned to another node that could open it now."""
+        """Whether the partition is served here, and must be reopened or is assigned to a node that could open it now."""
         head = self._metadata.state.stream_head(partition.stream_id)
-        return partition.takes_markers and head is not None and self._can_take_over(head.assigned)
+        if not partition.takes_markers or head is None:
+            return False
+        return partition.stream_id in self._reopening or self._can_take_over(head.assigned)
 
     def open_no_more(self) -> None:
         """Stop opening partitions, because the broker is shutting down."""
@@ -367,17 +389,22 @@ class OpenPartitions:
     def _compare(self, topic_ids: list[uuid.UUID]) -> Steps[list[tuple[TopicRow, int, StreamId]]]:
         """Update the held partitions of these topics, drop all deleted partitions, and return the partitions to open."""
         missing: list[tuple[TopicRow, int, StreamId]] = []
+        state = self._metadata.state
+        policy = durability.Policy(state)
         for topic_id in topic_ids:
             topic = self._topic_to_lead(topic_id)
             if topic is None:
                 yield _COMPARISON_COST
                 continue
-            settings = self._settings_of(topic)
+            if self._metadata.state is not state:  # it was reloaded
+                state = self._metadata.state
+                policy = durability.Policy(state)
+            settings, is_copied = self._settings_of(topic), policy.is_copied(self._node_id, topic.name)
             for row in topic.partitions:
                 partition = self.by_stream.get(row.stream_id)
                 if partition is not None:
                     partition.log.configure(settings)
-                    self._compare_owner(partition, row)
+                    self._compare_owner(partition, row, is_copied=is_copied)
                 elif not self._is_stopping and self._may_open(topic, row):
                     missing.append((topic, row.index, row.stream_id))
                 yield _COMPARISON_COST  # if the topic changes meanwhile, it is marked and compared again
@@ -391,8 +418,10 @@ class OpenPartitions:
             self._on_deleted()
         return missing
 
-    def _compare_owner(self, partition: Partition, row: PartitionRow) -> None:
-        if row.owner == self._node_id:
+    def _compare_owner(self, partition: Partition, row: PartitionRow, *, is_copied: bool) -> None:
+        must_reopen = partition.is_copied != is_copied and partition.takes_markers
+        (self._reopening.add if must_reopen else self._reopening.discard)(partition.stream_id)
+        if row.owner == self._node_id and not must_reopen:
             self.unwanted.pop(partition.stream_id, None)
         else:
             self.unwanted[partition.stream_id] = partition
@@ -411,7 +440,9 @@ class OpenPartitions:
             return False
         if head.owner != NO_NODE or row.owner != self._node_id:
             return head.owner == self._node_id
-        may_lead = durability.Policy(self._metadata.state).may_lead(self._node_id, topic.name)
+        state = self._metadata.state
+        is_taken = copies.is_taken(state, self._node_id, row.stream_id)
+        may_lead = not is_taken and durability.Policy(state).may_lead(self._node_id, topic.name)
         if not may_lead:
             self._held_back[topic.topic_id] = None
         return may_lead
@@ -447,9 +478,14 @@ class OpenPartitions:
             return None
         stream = self._metadata.state.stream(stream_id)
         current = None if stream is None else self._metadata.state.stored_topic(stream.topic_id)
-        if stream is None or current is None:
+        # SAFETY: if a follower has already taken the stream, the metadata no longer say that this opening was copied.
+        if stream is None or current is None or (stream.owner, stream.epoch) != (self._node_id, opened.stream_epoch):
             return None
         partition = self._register(current, index, stream, opened)
+        if self._metadata.state.streams[stream_id].is_copied:
+            partition.is_copied = True
+            self.copied[stream_id] = partition
+            self.has_had_copied.set()
         self._follow_trash(partition.topic_id, [partition])
         return partition
 
@@ -508,6 +544,8 @@ class OpenPartitions:
         self.stop_serving(partition)
         partition.is_held = False
         self.unwanted.pop(partition.stream_id, None)
+        self._reopening.discard(partition.stream_id)
+        self.copied.pop(partition.stream_id, None)
         del self.by_stream[partition.stream_id]
         self._has_less_leaving.set()
         self._remove_name(partition)

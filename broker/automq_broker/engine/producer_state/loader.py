@@ -139,7 +139,7 @@ class ProducerLoader:
         header = checked_header(batch, log)
         check_batch(header, log.settings, self._clock.now_ms())
         if (gap := log.producers.resends.behind_skipped(header)) is not None:
-            self._appender.refuse_gap(gap, done)
+            self._appender.refuse_gap(partition, gap, done)
             return
         # ORDER: start the load before rejecting. The retry then needs no queue space, which may stay full for minutes.
         load = self._start(partition)

@@ -149,7 +149,7 @@ class ObjectWriter:
             topic_id=partition.topic_id,
             topic=partition.topic,
             partition=partition.index,
-            stream_epoch=partition.stream_epoch,
+            stream_epoch=partition.range_epoch,
             batches=blocks,
             checkpoint=producers.snapshot(batches.end_offset, batches.start_offset),
         )

@@ -191,6 +191,12 @@ class Uploader:
         async with self._round:
             await self._upload(None, is_early=is_early)
 
+    async def upload_streams(self, due: Callable[[], Collection[StreamId]]) -> None:
+        """Wait for the running round, and then upload the backlog of the streams that are still `due`, at the usual pace."""
+        async with self._round:
+            if streams := due():
+                await self._upload(streams)
+
     @contextlib.asynccontextmanager
     async def alone(self) -> AsyncIterator[Callable[[Collection[StreamId]], Awaitable[None]]]:
         """Block other rounds, and yield a function that uploads the current backlog of some streams."""

@@ -88,8 +88,7 @@ class WalEraser:
 
         Raises Refused if a WAL's bucket does not delete them.
         """
-        self._trimmer.committed()
-        await self._write_superblock()
+        await self._trimmer.write_trim_point()
         if isinstance(self._device, SharedWal):
             try:
                 async with asyncio.timeout(_DELETE_S_MAX):
@@ -118,7 +117,7 @@ class WalEraser:
             if self._first_unerased() >= end_lsn:
                 return
             # SAFETY: recovery uses the older superblock if the newer one is damaged, so both must have this trim point.
-            await self._write_superblock()
+            await self._trimmer.write_trim_point()
             zeros = self._allocate(_CHUNK_BYTES)[:_CHUNK_BYTES]
             zeros[:] = bytes(_CHUNK_BYTES)
             appended_lsn, busy_until = self._writer.appended_lsn, -math.inf
@@ -142,8 +141,3 @@ class WalEraser:
         if not is_zero and lsn < end_lsn:
             await write_durably(self._device, self._ring.position(lsn), zeros[: end_lsn - lsn])
         self._erased_lsn = end_lsn
-
-    async def _write_superblock(self) -> None:
-        written = asyncio.Event()
-        self._trimmer.when_ownership_confirmed(written.set)
-        await written.wait()

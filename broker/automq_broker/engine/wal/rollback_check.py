@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from automq_broker.engine.wal.recovery import WalContents
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import NodeId, Offset, StreamEpoch, StreamId
+from automq_broker.metadata import copies
 from automq_broker.metadata.control.nodes import describe, older_than_wal
 from automq_broker.metadata.queries.epoch_history import Tail, judge_tail
 from automq_broker.metadata.rebuild import is_across_rescue
@@ -60,6 +61,8 @@ def _check_tails(state: State, node_id: NodeId, contents: WalContents) -> None:
 
 
 def _judge(state: State, node_id: NodeId, stream_id: StreamId, epoch: StreamEpoch, end: Offset) -> Tail:
+    if copies.is_taken(state, node_id, stream_id):  # the follower's copy has decided where that leader epoch ends
+        return Tail.AGREED
     stream = state.streams.get(stream_id)
     if stream is not None:
         return judge_tail(stream, node_id, epoch, end)

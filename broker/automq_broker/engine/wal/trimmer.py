@@ -3,7 +3,7 @@
 A commit advances the trim point, a superblock records it, and only then is the space reusable.
 
 The trim point follows confirmed commits, never mere uploads. It is the LSN of the oldest batch that the tail index
-lists as uncommitted.
+lists as uncommitted, or that waits for the follower.
 """
 
 import asyncio
@@ -13,6 +13,7 @@ from automq_broker.cache.tail import TailCache
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.produce.appender import Appender
 from automq_broker.engine.produce.backpressure import WalBackpressure
+from automq_broker.engine.produce.copy_queue import CopyQueue
 from automq_broker.engine.wal.recovery import write_durably
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.ids import Lsn
@@ -37,6 +38,7 @@ class WalTrimmer:
         cache: TailCache,
         appender: Appender,
         admission: WalBackpressure,
+        copies: CopyQueue,
         config: EngineConfig,
         last_upload: Callable[[], LastUpload | None],
     ) -> None:
@@ -45,14 +47,18 @@ class WalTrimmer:
         self._cache = cache
         self._appender = appender
         self._admission = admission
+        self._copies = copies
         self._config = config
         self._last_upload = last_upload
         self._timer: asyncio.TimerHandle | None = None
         self._ownership_callbacks: list[Callable[[], None]] = []
         self._is_stopped = False
+        self.commits_total = 0
+        """The calls of `committed`."""
 
     def committed(self) -> None:
         """Advance the trim point after commits, and schedule a superblock to record it."""
+        self.commits_total += 1
         self._writer.trim(self.trim_lsn)
         waiting = self._writer.untrimmed_bytes
         if not waiting or self._is_stopped:
@@ -77,6 +83,13 @@ class WalTrimmer:
         """
         self._ownership_callbacks.append(notify)
         self.repeat_superblock()
+
+    async def write_trim_point(self) -> None:
+        """Return when a durable superblock has the present trim point."""
+        self.committed()
+        written = asyncio.Event()
+        self.when_ownership_confirmed(written.set)
+        await written.wait()
 
     def stop(self) -> None:
         """Stop writing superblocks, except for the final clean superblock."""
@@ -134,4 +147,5 @@ class WalTrimmer:
     @property
     def trim_lsn(self) -> Lsn:
         """The LSN at which a recovery would start if the superblock were up to date."""
-        return self._cache.first_uncommitted_lsn(self._appender.durable_lsn)
+        indexed = self._cache.first_uncommitted_lsn(self._appender.durable_lsn)
+        return Lsn(min(indexed, self._copies.first_lsn(indexed)))

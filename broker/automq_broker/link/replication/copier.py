@@ -62,8 +62,8 @@ class Copier:
                 return
 
     async def _last_batch(self, follower: Follower) -> BatchHeader | None:
-        await self._engine.appender.wait_durable()
         partition = follower.partition
+        await self._engine.appender.wait_durable(is_copied=partition.is_copied)
         end = partition.log.high_watermark
         while end > partition.log.start_offset:
             segments = await partition.read(Offset(end - 1), 1)
@@ -182,6 +182,8 @@ class Copier:
             return False
         if not self._engine.admission.is_free(size + self._reserve_bytes):
             return False
+        if follower.partition.is_copied and self._engine.copy_queue.refusal():
+            return False
         self._slice_left -= size
         self._engine.appender.write_copy(follower.partition, batch, header, now_ms)
         return True
@@ -201,7 +203,8 @@ class Copier:
             if self._slice_left > 0:
                 self._engine.uploader.press()
                 if self._clock.monotonic() - began > _STALLED_S:
-                    follower.stall("the write-ahead log has no space for the copy", began)
+                    refusal = follower.partition.is_copied and self._engine.copy_queue.refusal()
+                    follower.stall(refusal or "the write-ahead log has no space for the copy", began)
             await asyncio.sleep(_ROOM_POLL_S if self._slice_left > 0 else 0)
             self._slice_left = _SLICE_BYTES
             if follower.generation != generation:

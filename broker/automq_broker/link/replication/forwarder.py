@@ -189,7 +189,7 @@ class Forwarder:
                 follower.forwarding_error = ""
                 self._learn_if_deleted(follower, held.header, produced.base_offset)
                 appended = Appended(Offset(produced.base_offset), produced.append_time_ms, log.start_offset)
-                self._engine.appender.when_durable(partial(self._finish(held), appended))
+                self._engine.appender.when_durable(partial(self._finish(held), appended), follower.partition.is_copied)
         self._schedule_flush()
 
     def _learn_if_deleted(self, follower: Follower, header: BatchHeader, base_offset: int) -> None:
@@ -268,7 +268,9 @@ class Forwarder:
                 if (seen := known.find(header.base_sequence, header.last_sequence)) is None:
                     break
                 appended = Appended(Offset(seen.first_offset), seen.timestamp, log.start_offset, is_duplicate=True)
-                self._engine.appender.when_durable(partial(self._finish(queue.waiting.popleft()), appended))
+                self._engine.appender.when_durable(
+                    partial(self._finish(queue.waiting.popleft()), appended), queue.follower.partition.is_copied
+                )
             elif header.producer_id < 0:
                 break
             elif any(each.header.producer_id == header.producer_id for each in queue.sent):

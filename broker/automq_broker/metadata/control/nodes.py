@@ -4,11 +4,12 @@ Only this module decides which process may act for a node.
 """
 
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from typing import Final
 
 from automq_broker.kernel.errors import ClientFault, Fenced, NotMine, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
-from automq_broker.metadata import durability, replay, schemas_topic
+from automq_broker.metadata import copies, durability, replay, schemas_topic
 from automq_broker.metadata.commands import (
     AcceptWalLoss,
     ConfirmWal,
@@ -28,6 +29,7 @@ from automq_broker.metadata.commands import (
 from automq_broker.metadata.control import producer_id_floors, reassignment
 from automq_broker.metadata.control.topics import is_cordoned
 from automq_broker.metadata.decision import Decision
+from automq_broker.metadata.keyspaces import PAIRINGS
 from automq_broker.metadata.records import (
     ClusterStopping,
     ConfigsChanged,
@@ -87,9 +89,18 @@ def acting_node(state: StateTables, node_id: int, broker_epoch: int) -> NodeRow:
         )
     if node.status is NodeStatus.STOPPED:
         raise Fenced(f"node {node_id} has stopped at broker epoch {broker_epoch}")
+    check_not_replaced(state, node_id, broker_epoch)
     if node.status is NodeStatus.FENCED:
         raise Retry(f"node {node_id} is fenced until its next heartbeat", 0.5)
     return node
+
+
+def check_not_replaced(state: StateTables, node_id: int, broker_epoch: int) -> None:
+    """Raise Fenced if a follower has taken streams from this process."""
+    if copies.is_replaced(state, node_id, broker_epoch):
+        raise Fenced(
+            f"EPOCH_GONE: the follower of node {node_id} took over its copied partitions at epoch {broker_epoch}"
+        )
 
 
 def register(state: StateTables, command: RegisterNode) -> Decision[Registered]:
@@ -215,6 +226,11 @@ def _judge_volume(state: StateTables, node: NodeRow, volume: Volume, command: Re
             f"a loss is accepted only on a freshly formatted WAL: volume {volume.uuid} of node {node.node_id} "
             f"holds epoch {found}"
         )
+    if (follower := copies.follower_of(state, node)) is not None:
+        raise Refused(
+            f"broker {follower.node_id} has a copy of records of node {node.node_id} that this start would discard. Run "
+            f"`automq cluster accept-wal-loss {node.node_id}` instead, which saves them first"
+        )
     return True
 
 
@@ -242,7 +258,7 @@ def recovered(state: StateTables, command: NodeRecovered) -> Decision[None]:
     """
     node = state.nodes.get(command.node_id)
     if node is not None and node.status is NodeStatus.FENCED and node.broker_epoch == command.broker_epoch:
-        return _go(node, NodeStatus.ACTIVE)
+        return _unfence(state, node)
     node = acting_node(state, command.node_id, command.broker_epoch)
     if node.status is NodeStatus.RECOVERING and not node.is_wal_confirmed:
         raise NotMine(f"node {node.node_id} has not confirmed WAL epoch {node.broker_epoch}")
@@ -259,6 +275,7 @@ def stopped(state: StateTables, command: NodeStopped) -> Decision[None]:
         raise Fenced(f"EPOCH_GONE: node {command.node_id} is no longer at broker epoch {command.broker_epoch}")
     if node.status is NodeStatus.RESCUING:
         raise NotMine(f"node {node.node_id} is being taken over; only its adopter can stop it")
+    check_not_replaced(state, node.node_id, node.broker_epoch)
     return _end(state, node, is_clean=command.clean, heirs=() if command.keeps_partitions else reassignment.SERVING)
 
 
@@ -285,9 +302,17 @@ def forget(state: StateTables, command: ForgetNode) -> Decision[None]:
     if count := state.partition_counts.get(node.node_id, 0):
         raise Refused(f"node {node.node_id} still has {count} assigned partitions; drain it first")
     records: tuple[Record, ...] = (NodeForgotten(node_id=node.node_id), *durability.forgotten(state, node.node_id))
+    records += _unpaired(state, node)
     if is_cordoned(state, node.node_id):
         records += (_uncordoned(node.node_id),)
     return Decision(records, None)
+
+
+def _unpaired(state: StateTables, node: NodeRow) -> tuple[Record, ...]:
+    """Return the record that removes the pairing of a node that has ended, unless its follower may still be needed."""
+    if PAIRINGS.get(state, node.node_id) is None or state.open_streams_of(node.node_id):
+        return ()
+    return (PAIRINGS.record(deletes=[node.node_id]),)
 
 
 def _uncordoned(node_id: int) -> ConfigsChanged:
@@ -318,7 +343,16 @@ def lift(state: StateTables, command: UnfenceNode) -> Decision[None]:
         raise Fenced(f"EPOCH_GONE: node {command.node_id} is no longer at broker epoch {command.broker_epoch}")
     if node.status is not NodeStatus.FENCED:
         return Decision((), None)
-    return _go(node, NodeStatus.ACTIVE)
+    return _unfence(state, node)
+
+
+def _unfence(state: StateTables, node: NodeRow) -> Decision[None]:
+    """Decide FENCED -> ACTIVE, and withdraw a grant that the node's follower has not used."""
+    check_not_replaced(state, node.node_id, node.broker_epoch)
+    records = _go(node, NodeStatus.ACTIVE).records
+    if (pairing := copies.pairing_of(state, node)) is not None and pairing.is_granted:
+        records += (PAIRINGS.record({node.node_id: replace(pairing, is_granted=False)}),)
+    return Decision(records, None)
 
 
 def take_over(state: StateTables, command: TakeOverNode) -> Decision[TakeoverGranted]:
@@ -368,6 +402,8 @@ def accept_wal_loss(state: StateTables, command: AcceptWalLoss) -> Decision[WalL
         raise NotMine(f"node {node.node_id} is ACTIVE: it serves from its WAL, which is not lost")
     if volume == NO_VOLUME:
         raise NotMine(f"node {node.node_id} has no WAL volume that could be given up")
+    if (follower := copies.follower_of(state, node)) is not None:
+        raise Retry(f"broker {follower.node_id} is still saving its copy of the records of node {node.node_id}", 1.0)
     epoch = BrokerEpoch(state.last_epoch + 1)
     lost = state.open_streams_of(node.node_id)
     ends = {StreamId(each.stream_id): Offset(each.committed_end) for each in lost}
@@ -396,7 +432,7 @@ def _end(
     state: StateTables, node: NodeRow, *, is_clean: bool, heirs: Sequence[Collection[NodeStatus]]
 ) -> Decision[None]:
     ended = _go(node, NodeStatus.STOPPED, is_clean=is_clean)
-    return Decision((*ended.records, *reassignment.reassign(state, node.node_id, heirs)), None)
+    return Decision((*ended.records, *_unpaired(state, node), *reassignment.reassign(state, node.node_id, heirs)), None)
 
 
 def _go(node: NodeRow, status: NodeStatus, *, is_clean: bool = False) -> Decision[None]:

@@ -64,8 +64,11 @@ def lease_producer_ids(state: StateTables, command: AllocateProducerIds) -> Deci
     return Decision((ProducerIdsLeased(end=end),), IdBlock(first=first, end=end))
 
 
-def commit(state: StateTables, command: CommitObject) -> Decision[Committed]:
-    """Append the object's ranges to all its streams, or refuse the whole object."""
+def commit(state: StateTables, command: CommitObject, *, owner: int | None = None) -> Decision[Committed]:
+    """Append the object's ranges to all its streams, or refuse the whole object.
+
+    The streams must be open at the sender, or at `owner` in a follower's takeover.
+    """
     node = nodes.acting_node(state, command.node_id, command.broker_epoch)
     row = command.object
     _check_shape(row)
@@ -82,7 +85,7 @@ def commit(state: StateTables, command: CommitObject) -> Decision[Committed]:
         if (
             stream is None
             or not stream.is_open
-            or stream.owner != node.node_id
+            or stream.owner != (node.node_id if owner is None else owner)
             or stream.epoch != each.stream_epoch
             or ends.get(each.stream_id, stream.committed_end) != each.start
         ):

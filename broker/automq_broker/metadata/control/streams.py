@@ -2,12 +2,12 @@
 
 from automq_broker.kernel.errors import ClientFault, NotMine
 from automq_broker.kernel.ids import Offset, StreamEpoch, StreamId
-from automq_broker.metadata import trash
+from automq_broker.metadata import copies, trash
 from automq_broker.metadata.commands import AdvanceStart, CloseStream, CommitRefused, Opened, OpenStream
 from automq_broker.metadata.control import nodes, reassignment
 from automq_broker.metadata.decision import Decision
 from automq_broker.metadata.durability import Policy
-from automq_broker.metadata.records import StartAdvanced, StreamClosed, StreamOpened
+from automq_broker.metadata.records import CopiedStreamOpened, StartAdvanced, StreamClosed, StreamOpened
 from automq_broker.metadata.rows import NodeRow, NodeStatus
 from automq_broker.metadata.state_tables import StateTables
 from automq_broker.metadata.tables import Stream
@@ -29,10 +29,14 @@ def open_stream(state: StateTables, command: OpenStream) -> Decision[Opened]:
     # SAFETY: a node that has not seen a restore yet must still be able to reopen its stream, at a lower epoch.
     if not stream.epoch < command.stream_epoch <= trash.next_epoch(state, stream):
         raise NotMine(f"stream {stream.stream_id} is at epoch {stream.epoch}, {command.stream_epoch} is not the next")
+    # SAFETY: a replay ignores leader epochs, so an old batch in the WAL would replace an acknowledged one at its offset.
+    if not is_own and copies.is_taken(state, node.node_id, stream.stream_id):
+        raise NotMine(f"the WAL of node {node.node_id} may still have old batches of stream {stream.stream_id}")
+    policy, topic = Policy(state), state.stored_topics[stream.topic_id].name
     if not is_own:
-        Policy(state).check_may_lead(node.node_id, state.stored_topics[stream.topic_id].name)
+        policy.check_may_lead(node.node_id, topic)
     first_offset = max(stream.committed_end, command.log_end)
-    record = StreamOpened(
+    record = (CopiedStreamOpened if policy.is_copied(node.node_id, topic) else StreamOpened)(
         stream_id=stream.stream_id,
         epoch=command.stream_epoch,
         node_id=node.node_id,

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from automq_broker.kernel.errors import AutomqError, ClientFault, Corrupt, Fenced, NotMine, Refused, Retry
 from automq_broker.kernel.ids import NodeId, ObjectId, Offset, StreamEpoch, StreamId
-from automq_broker.metadata import commands, json_rows, links, points, trash
+from automq_broker.metadata import commands, copies, json_rows, links, points, trash
 from automq_broker.metadata.commands import Command, CommitRefused
 from automq_broker.metadata.records import RANGE_COLUMNS, flatten, join_endpoints, split_endpoints
 from automq_broker.metadata.rows import Endpoint, ObjectRow, PartitionRow, RangeRow, TopicRow
@@ -78,6 +78,10 @@ _COMMANDS: Final[tuple[tuple[int, type, str], ...]] = (
     (40, points.KeepPoint, "number:q until_ms:q"),
     (41, points.RemovePoint, "number:q expired_at_ms:q"),
     (42, points.UnpinObjects, "now_ms:q"),
+    (43, copies.SetFollower, "node_id:q broker_epoch:q number:q follower_id:q follower_epoch:q has_waited:?"),
+    (44, copies.GrantCopyTakeover, "leader_id:q leader_epoch:q number:q"),
+    (45, copies.CloseFromCopy, "node_id:q broker_epoch:q leader_id:q leader_epoch:q number:q epochs:x ends:x objects:O"),
+    (46, copies.ClearTakenStreams, "node_id:q broker_epoch:q"),
 )  # fmt: skip
 """(kind, class, fields in byte order).
 

@@ -27,6 +27,7 @@ from automq_broker.metadata.records import (
     BlockRetired,
     ClusterStopping,
     ConfigsChanged,
+    CopiedStreamOpened,
     NodeForgotten,
     NodeRegistered,
     NodeStatusChanged,
@@ -88,6 +89,7 @@ _LAYOUTS: Final[tuple[tuple[int, type, str], ...]] = (
     (22, TopicTrashed, "deleted_ms:q purge_ms:q topic_id:u"),
     (23, TopicRestored, "topic_id:u new_topic_id:u name:s"),
     (24, ObjectsUnpinned, "first_point:q last_point:q count:q since_ms:q"),
+    (25, CopiedStreamOpened, "stream_id:q epoch:q node_id:q broker_epoch:q first_offset:q"),
 )  # fmt: skip
 """Kind, class, fields in the order of their bytes. A kind's layout never changes: a changed record gets a new kind."""
 

@@ -127,6 +127,8 @@ def _sections(state: State) -> Iterator[tuple[int, bytes]]:
         yield 4, _encode_configs(configs)
     for streams in _weighed(state.streams.values()):
         yield 5, _encode_streams(streams)
+        if copied := [each.stream_id for each in streams if each.is_copied]:
+            yield 13, _encode_copied(copied)
     for objects in _chunks(state.object_entries.items(), _OBJECTS_PER_FRAME):
         yield 6, _encode_objects(objects)
     for deleting in _chunks(state.deleting_entries.items(), _OBJECTS_PER_FRAME):
@@ -310,6 +312,19 @@ def _restore_streams(state: State, reader: Reader) -> None:
         state.count_placement(assigned, owner, 1)
 
 
+def _encode_copied(stream_ids: list[int]) -> bytes:
+    writer = Writer()
+    writer.numbers(array("q", stream_ids))
+    return writer.data()
+
+
+def _restore_copied(state: State, reader: Reader) -> None:
+    for stream_id in reader.numbers():
+        if (stream := state.streams.get(stream_id)) is None:
+            raise Corrupt(f"metadata snapshot has stream {stream_id} of no topic")
+        stream.is_copied = True
+
+
 def _encode_objects(objects: list[tuple[int, bytes]]) -> bytes:
     writer = Writer()
     writer.numbers(array("q", [object_id for object_id, _ in objects]))
@@ -399,4 +414,5 @@ _RESTORE: Final[dict[int, Callable[[State, Reader], Iterator[None] | None]]] = {
     10: _restore_stopping,
     11: _restore_trash,
     12: _restore_pinned,
+    13: _restore_copied,
 }

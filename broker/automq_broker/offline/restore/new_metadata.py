@@ -37,6 +37,8 @@ _OF_THE_SOURCE: Final = frozenset(
     for each in (
         keyspaces.DURABILITY,
         keyspaces.POD_VOLUMES,
+        keyspaces.PAIRINGS,
+        keyspaces.TAKEN_STREAMS,
         keyspaces.MANAGED_CONFIGS,  # or the new resource's operator would remove the source's retention
         keyspaces.ERASED_UNTIL,
         keyspaces.PRODUCER_ID_FLOORS,
