@@ -329,7 +329,7 @@ MUTANTS = {
         workload="pools",
     ),
     "a guarantee that is reported before the move": Mutant(
-        (Edit("metadata/queries/durability_status.py", "Durability.ZONAL if is_exposed else wanted", "wanted"),),
+        (Edit("metadata/queries/durability_status.py", "lowest = min(lowest, _protection(stream, leader))", "pass"),),
         ("D2",),
         brokers=3,
         workload="pools",

@@ -118,7 +118,8 @@ async def durability(client: Client, request: TopicRequest) -> Json:
     return {
         "durability": found.model_dump(mode="json"),
         "meaning": durability_report.meaning(found),
-        "warning": durability_report.replication_warning(replication_factor, found.wanted),
+        "warning": durability_report.warning_for(replication_factor, found),
+        "copies": durability_report.copies_text(found),
     }
 
 

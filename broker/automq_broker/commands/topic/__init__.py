@@ -165,7 +165,9 @@ def _show_durability(name: str, durability: TopicDurability | None, replication_
     if durability is None:
         return
     echo(f"Durability: {durability.effective}; {durability_report.meaning(durability)}")
-    if warning := durability_report.replication_warning(replication_factor, durability.wanted):
+    if copies := durability_report.copies_text(durability):
+        echo(f"Copies: {copies}")
+    if warning := durability_report.warning_for(replication_factor, durability):
         echo(f"warning: topic {name}: {warning}", err=True)
 
 
@@ -346,7 +348,7 @@ def _why_not_settled(found: _Configs, sets: Mapping[str, str], deletes: Iterable
     if is_stale:
         return "the broker that responds has not seen the change"
     durability = durability_report.from_entries(_values(found))
-    if durability is None or (durability.effective is durability.wanted and not durability.partitions_pending):
+    if durability is None or durability_report.is_settled(durability):
         return ""
     return f"{durability_report.meaning(durability)}; `automq cluster moves` shows what the moves wait for"
 

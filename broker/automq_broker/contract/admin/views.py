@@ -27,6 +27,9 @@ SCHEMA_REGISTRY: Final = "schema-registry"
 OPTIONAL_TLS: Final = "optional-tls"
 """In `Cluster.capabilities`: the release accepts automq.tls.allow.plaintext."""
 
+TOPIC_FOLLOWERS_MAX: Final = 6
+"""The most rows in `TopicDurability.followers`."""
+
 
 class BrokerStatus(StrEnum):
     """A broker's lifecycle state: replaying its WAL, serving clients, fenced, dead and being recovered, or stopped."""
@@ -60,14 +63,41 @@ class Controller(Answer):
     epoch: int = 0
 
 
+class Follower(Answer):
+    """The broker that holds the second copy of a leader's newest records."""
+
+    leader: int
+    leader_zone: str = Field(description="The leader's broker.rack. Empty if it has none.")
+    follower: int | None = Field(description="Null while the leader has no follower that serves.")
+    follower_zone: str = ""
+
+    @property
+    def is_in_other_zone(self) -> bool:
+        """Whether the copy survives the loss of the leader's zone."""
+        return bool(self.leader_zone) and self.follower_zone not in ("", self.leader_zone)
+
+
 class TopicDurability(Answer):
     """The durability that a topic is to have, and the one that it has now."""
 
     wanted: Durability = Field(description="The topic's automq.durability, or else the default that applies to it.")
     effective: Durability = Field(
-        description="Regional once the topic wants it and none of its partitions is open on a zonal WAL."
+        description="Regional if the topic is regional or copied, and each of its partitions is on a regional WAL or "
+        "has a follower in another zone."
     )
-    partitions_pending: int = Field(description="Number of partitions on brokers with the other durability.")
+    partitions_pending: int = Field(
+        description="Number of partitions that must still move to another broker, or be reopened with a follower."
+    )
+    copies: int | None = Field(
+        default=None,
+        description="Number of copies that a newly acknowledged record has, in the partition with the fewest: 1 or 2. "
+        "The regional WAL of a regional topic counts as 2. Null from older brokers.",
+    )
+    followers: tuple[Follower, ...] = Field(
+        default=(),
+        description=f"The followers of up to {TOPIC_FOLLOWERS_MAX} of its leaders, the least protected first. Empty "
+        "unless the topic is copied.",
+    )
 
 
 class ClusterDurability(Answer):
@@ -80,6 +110,9 @@ class ClusterDurability(Answer):
     is_regional_needed: bool = Field(
         default=False,
         description="Whether the cluster has both kinds of brokers, and a topic or a default needs the regional ones.",
+    )
+    followers: tuple[Follower, ...] = Field(
+        default=(), description="The follower of each broker that has chosen one since it started, by leader."
     )
 
 

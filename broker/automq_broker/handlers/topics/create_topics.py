@@ -122,7 +122,8 @@ def _warn_if_zonal(command: CreateTopic, policy: Policy, context: RequestContext
     """Log that a created topic's replication factor does not protect it, if so. Return whether a line was logged."""
     if command.replication_factor <= 1 or command.name not in context.services.metadata.state.topic_ids:
         return False
-    if warning := replication_warning(command.replication_factor, policy.wanted(command.name)):
+    is_copied = policy.makes_copies and policy.asks_for_copy(command.name)
+    if warning := replication_warning(command.replication_factor, policy.wanted(command.name), is_copied=is_copied):
         log.warning(warning, extra={"topic": command.name, "by": context.principal})
     return bool(warning)
 
