@@ -384,7 +384,7 @@ class Spill(Protocol):
     """The interface to temporary files that only the process which wrote them can read, and only until it deletes them."""
 
     def free_bytes(self) -> int:
-        """Return how much more may be written."""
+        """Return how much more may be written. It is negative if too much has been."""
 
     async def write(self, pieces: Sequence[Buffer]) -> int:
         """Store the concatenation of `pieces` without a sync, and return the file's number. Raises SpillFailed."""

@@ -39,7 +39,7 @@ class SpillFiles:
     def free_bytes(self) -> int:
         """See Spill.free_bytes."""
         try:
-            return max(0, shutil.disk_usage(self._directory.parent).free - _RESERVE_BYTES)
+            return shutil.disk_usage(self._directory.parent).free - _RESERVE_BYTES
         except OSError:
             return 0
 

@@ -56,6 +56,7 @@ DEFAULT_CONFIGS = {
     "min.compaction.lag.ms": "0",
     "max.compaction.lag.ms": str(2**63 - 1),
     "delete.retention.ms": "86400000",
+    "min.insync.replicas": "1",
 }
 
 

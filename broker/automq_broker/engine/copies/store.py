@@ -217,7 +217,7 @@ class CopyStore:
 
     def _measure_spill_room(self) -> None:
         if self._spill is not None and asyncio.get_running_loop().time() >= self._spills_from:
-            self._spill_room_bytes = min(self._spill_bytes_max, self.spilled_bytes + self._spill.free_bytes())
+            self._spill_room_bytes = max(0, min(self._spill_bytes_max, self.spilled_bytes + self._spill.free_bytes()))
 
     async def _spill_oldest(self, spill: Spill, copy: Copy) -> None:
         start = copy.in_memory[0].start
