@@ -253,7 +253,10 @@ def scenario(zones: str = "abc") -> Any:
             async with CopyWorld(zones) as world:
                 await test(world)
 
-        return lambda: run_virtual(run())
+        def run_test() -> None:
+            run_virtual(run())
+
+        return run_test
 
     return decorate
 
