@@ -1,5 +1,10 @@
-"""A cluster of the last release is upgraded, rolled back and upgraded again, one broker at a time and under load."""
+"""A cluster of the last release is upgraded, rolled back and upgraded again, one broker at a time and under load.
 
+With disks, the upgrade's last step then turns second copies on, and the cluster loses a disk.
+"""
+
+import shutil
+import time
 from contextlib import ExitStack
 
 import pytest
@@ -7,6 +12,7 @@ from automq_broker.cli import OK, run
 from automq_broker.commands.common.admin_client import AdminClient
 from automq_broker.contract import admin
 from automq_broker.kernel.errors import Refused
+from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 from chaos import figures
 from chaos.checker import check
 from chaos.cluster import TOPIC
@@ -15,6 +21,7 @@ from chaos.transaction_checker import check_transactions
 from chaos.transaction_clients import final_log, transacting
 from chaos.workload import PARTITIONS, read_to_the_end, running_clients
 from clients.confluent import create_topic, read_partition
+from confluent_kafka.admin import AdminClient as KafkaAdmin
 from fakes.processes import forked
 from fakes.processes.brokers import cluster_processes
 from fakes.processes.child_process import wait_until
@@ -25,6 +32,8 @@ from process.load import produce
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 
 RECORDS_PER_S = 300
+SECONDS_OF_COPIES = 2
+"""How long the clients write before a disk is lost, so that it has records which are not in the bucket."""
 
 
 class Cluster:
@@ -57,6 +66,27 @@ class Cluster:
             for each in views
         )
 
+    def admin_command(self, *words):
+        everyone = [f"--admin=http://127.0.0.1:{each.admin_port}" for each in self.brokers]
+        assert run([*words, *everyone, f"--token-file={self._token_file}"]) == OK
+
+    def finish_and_lose_a_disk(self):
+        """Turn second copies on for all topics, and then destroy a broker together with its WAL."""
+        kafka = KafkaAdmin({"bootstrap.servers": self.bootstrap})
+        for topic in kafka.list_topics(timeout=30).topics.keys() - INTERNAL_TOPICS:
+            self.topic_command("configs", topic, "--set", "min.insync.replicas=2")
+        self.admin_command("cluster", "finish-upgrade", "--yes")
+        for each in self.brokers:
+            wait_until(lambda each=each: "follower chosen" in each.process.log(), 60, "every broker has a follower")
+        wait_until(self.is_settled, 60, "the partitions are open again")
+        time.sleep(SECONDS_OF_COPIES)
+        lost, *others = self.brokers
+        lost.kill()
+        shutil.rmtree(lost.directory / "data")
+        wait_until(lambda: any("taken over" in each.process.log() for each in others), 60, "the follower takes over")
+        lost.start()
+        wait_until(self.is_settled, 90, "all brokers serve, and all partitions are open", every_s=0.2)
+
     def topic_command(self, *words):
         assert run(["topic", *words, "--bootstrap-server", self.bootstrap]) == OK
 
@@ -87,6 +117,8 @@ def test_clients_see_one_log_through_an_upgrade_and_a_rollback(tmp_path, setting
 
                 for each in reversed(cluster.brokers):
                     cluster.restart(each, cluster.new)
+                if not settings:
+                    cluster.finish_and_lose_a_disk()
             end_producers()
             read_to_the_end(histories, cluster.bootstrap)
         log = final_log(cluster.bootstrap)

@@ -81,7 +81,9 @@ def test_levels_go_up_and_down_one_by_one_or_not_at_all() -> None:
 def test_a_required_level_can_be_requested_but_not_lowered(name):
     state = MetaWorld(nodes=1).state
     assert features.change(state, [Update(name, 1, Direction.UPGRADE)], 0, {}) is None
-    assert refusal(state, Update(name, 0, Direction.SAFE_DOWNGRADE), {}).endswith("only supports versions 1-1")
+    assert refusal(state, Update(name, 0, Direction.SAFE_DOWNGRADE), {}).endswith(
+        f"only supports versions 1-{features.FEATURES[name].highest}"
+    )
 
 
 @pytest.mark.parametrize("name", sorted(features.FEATURES.keys() - set(features.REQUIRED)))

@@ -77,6 +77,16 @@ STORED = {
         },
     ),
     "zonal-volumes": (keyspaces.ZONAL_VOLUMES, {3: "serial:naa.1"}, {"3": "serial:naa.1"}),
+    "pairings": (
+        keyspaces.PAIRINGS,
+        {3: keyspaces.Pairing(broker_epoch=7, number=2, follower_id=1, follower_epoch=5, is_granted=True)},
+        {"3": '{"broker_epoch":7,"follower_epoch":5,"follower_id":1,"is_granted":true,"number":2}'},
+    ),
+    "taken-streams": (
+        keyspaces.TAKEN_STREAMS,
+        {3: keyspaces.TakenStreams(broker_epoch=7, stream_ids=(4, 9))},
+        {"3": '{"broker_epoch":7,"stream_ids":[4,9]}'},
+    ),
     "erased-until": (keyspaces.ERASED_UNTIL, {3: 1_700_000_000_000}, {"3": "1700000000000"}),
     "last-erasure": (keyspaces.LAST_ERASURE, {"requested.ms": 5}, {"requested.ms": "5"}),
     "restore-origin": (

@@ -75,6 +75,8 @@ class CopyLeader:
         self._needed_since = math.inf
         """Since when another follower is needed."""
         self._rebalance_at = 0.0
+        self.is_stopping = False
+        """Whether the broker has no clients any more, and only waits to upload its last batches."""
         self.changes_total = 0
 
     @property
@@ -187,7 +189,9 @@ class CopyLeader:
         return is_allowed and self._serves(follower)
 
     def _has_waited(self) -> bool:
-        return self._brokers is None or asyncio.get_running_loop().time() - self._needed_since >= _OVERRIDE_S
+        if self._brokers is None or self.is_stopping:
+            return True
+        return asyncio.get_running_loop().time() - self._needed_since >= _OVERRIDE_S
 
     def _candidates(self, now: float, *, is_needed: bool) -> list[NodeRow]:
         """Return the brokers to choose from, best first. If the present follower will do, only better ones."""

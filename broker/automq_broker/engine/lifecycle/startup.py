@@ -153,6 +153,7 @@ async def stop(running: RunningEngine, *, keeps_partitions: bool = False) -> Non
     """
     await _end(running.chores)
     engine = running.engine
+    engine.copy_leader.is_stopping = True
     await flush(engine)
     # A heartbeat or a choice of a follower after NodeStopped would be refused as fenced.
     await _end([running.pairing] if running.heartbeats is None else [running.pairing, running.heartbeats])

@@ -141,6 +141,18 @@ async def test_a_follower_that_stops_delays_no_write(world):
 
 
 @scenario()
+async def test_the_last_of_three_brokers_stops_without_waiting_for_a_follower(world):
+    await world.topic("t", 0)
+    await world.crash(1)
+    await world.crash(2)
+    waiting = world.brokers[0].produce("t", batch(b"a"), acks=0)
+    await asyncio.sleep(0.1)
+    waiting.cancel()
+    await asyncio.wait_for(world.stop(0), 5)
+    assert (await world.truth()).streams[1].committed_end == 1
+
+
+@scenario()
 async def test_batches_that_wait_for_a_silent_follower_are_limited(world):
     await world.topic("t", 1)
     leader = world.brokers[1]
