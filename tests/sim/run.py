@@ -12,6 +12,7 @@ from automq_broker.settings.model import load_settings
 from sim.checks.checker import Checker
 from sim.checks.history import History, Key, Violation
 from sim.clock_steps import TrashWitness, step_clocks
+from sim.environment.idle import idle
 from sim.environment.process import BrokerProcess
 from sim.faults import CLOCK_JUMP_MS, FaultSchedule
 from sim.forgetting import watching
@@ -212,9 +213,7 @@ class Run:
         for host in self._world.hosts:  # a lease issued while the clock was ahead counts as recent until that time
             host.clock.offset_ms += 2 * CLOCK_JUMP_MS
         garbage = set(self._checker.orphans(process, self._world.store))
-        await asyncio.sleep(
-            2 * (self._options.engine.id_block_age_ms / 1000 + self._options.engine.sweep_interval_s) + 200
-        )
+        await idle(2 * (self._options.engine.id_block_age_ms / 1000 + self._options.engine.sweep_interval_s) + 200)
         left = [key for key in self._checker.orphans(process, self._world.store) if key in garbage]
         if left and not self._is_held_back():
             raise Violation(f"I10: {len(left)} keys that nothing refers to are still there: {left[:5]}")

@@ -175,8 +175,8 @@ MUTANTS = {
         (
             Edit(
                 "engine/partition_closer.py",
-                "            await self._appender.wait_durable()\n            await self._close(upload, going)\n",
-                "            await self._close(upload, going)\n",
+                "            await self._appender.wait_durable(is_copied=False)\n",
+                "",
             ),
             Edit(
                 "engine/partitions/manager.py",
@@ -320,8 +320,8 @@ MUTANTS = {
         (
             Edit(
                 "metadata/durability.py",
-                "return wanted is Durability.ZONAL or self.durability_of(node_id) is Durability.REGIONAL",
-                "return True",
+                "wanted is Durability.ZONAL or self.durability_of(node_id) is Durability.REGIONAL",
+                "True",
             ),
         ),
         ("D1",),

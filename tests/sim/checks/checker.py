@@ -2,21 +2,25 @@
 
 import asyncio
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from automq_broker.controller.config import Role
 from automq_broker.controller.log.head_store import HeadStore
 from automq_broker.controller.log.loader import load_state
+from automq_broker.engine.engine import Engine
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.produce.appender import Appender
+from automq_broker.engine.produce.copy_queue import STREAM_ID
 from automq_broker.kernel.errors import Bug, Refused
+from automq_broker.kernel.ids import StreamId
 from automq_broker.metadata.invariants import findings
 from automq_broker.metadata.serde import head as heads
 from automq_broker.metadata.serde.snapshots import decode_snapshot, encode_snapshot
 from automq_broker.metadata.state import State
 from automq_broker.objects.keys import DATA_PREFIX, DELTA_PREFIX, HEAD_KEY, SNAPSHOT_PREFIX, data_key, parse_data_key
 from automq_broker.ports import BucketDenied, NotFound, WalWriteFailed
+from automq_broker.wire.batches import BATCH_HEADER_BYTES, BatchHeader, read_batch_header
 from fakes.storage.memory_bucket import MemoryBucket, MemoryStore
 from sim.checks.history import History, Violation
 from sim.losses import Losses
@@ -36,6 +40,18 @@ def is_snapshot_of(state: State, snapshot: bytes) -> bool:
 
     own = b"".join(encode_snapshot(state))
     return own == snapshot or reordered(own) == reordered(snapshot)
+
+
+def entries_of(data: bytes | bytearray) -> Iterator[tuple[StreamId, BatchHeader]]:
+    """Yield the whole entries among the bytes that a leader sends its follower, without the proofs."""
+    at = 0
+    while (start := at + STREAM_ID.size) + BATCH_HEADER_BYTES <= len(data):
+        (stream_id,), at = STREAM_ID.unpack_from(data, at), start
+        if stream_id:
+            header = read_batch_header(data, start)
+            at += header.size_bytes
+            if at <= len(data):
+                yield StreamId(stream_id), header
 
 
 class Checker:
@@ -127,13 +143,23 @@ class Checker:
         except Bug as bug:
             raise Violation(f"I14: {bug}") from bug
         self._look_at_batches_under_way(running.engine.appender)
+        self._look_at_waiting_copies(running.engine)
 
     def _look_at_batches_under_way(self, appender: Appender) -> None:
         """Check I4 directly. Clients notice a premature high watermark only if a crash loses the batch, which is rare."""
-        for group in filter(None, (appender._forming, *appender._groups)):
+        groups = [group for group in (appender._forming, *appender._groups) if group is not None]
+        for group in (*groups, *(group.copied for group in groups if group.copied is not None)):
             for partition, (offset,) in zip(group.partitions, struct.iter_unpack("<q40x", group.rows), strict=True):
                 if partition.log.high_watermark > offset:
                     raise Violation(f"I4: stream {partition.stream_id} shows offset {offset}, which is not durable yet")
+
+    def _look_at_waiting_copies(self, engine: Engine) -> None:
+        """Check I4 for the batches that may be in the WAL, but still wait for the follower."""
+        for frame in engine.copy_queue.frames:
+            for stream_id, header in entries_of(frame.data):
+                partition = engine.partition_of(stream_id)
+                if partition is not None and partition.log.high_watermark > header.base_offset:
+                    raise Violation(f"I4: stream {stream_id} shows offset {header.base_offset}, which has no copy yet")
 
     def _look_at_partition(self, state: State, partition: Partition) -> None:
         try:

@@ -35,7 +35,7 @@ class ClusterChecker(Checker):
         self._findings_at = -1
 
     def process_ended(self, host: Any, process: "Member", failure: BaseException | None) -> None:
-        """Check a process exit. Only a failed write, a detached volume or a lost broker epoch may end a process."""
+        """Check a process exit. Only a failed write, a detached volume or a takeover may end a process."""
         if process.device.is_pulled or (isinstance(failure, Fenced) and self._is_overtaken(process)):
             return
         if isinstance(failure, Refused) and (self._has_wrong_log(process) or _is_old_snapshot_replaced(host, failure)):
@@ -138,7 +138,7 @@ class ClusterChecker(Checker):
         node = self.truth.node(process.node_id)
         if node is None or node.incarnation != process.incarnation:
             return True
-        return node.broker_epoch != node.incarnation_epoch
+        return node.broker_epoch != node.incarnation_epoch or node.broker_epoch in self.truth.replaced_at
 
 
 def _is_old_snapshot_replaced(host: "Machine", refusal: Refused) -> bool:

@@ -19,6 +19,7 @@ from sim.environment.clock import HostClock
 from sim.environment.process import Gone
 from sim.environment.s3_wal import S3WalVolume
 from sim.environment.signals import kill
+from sim.environment.spill import SpillFaults
 
 if TYPE_CHECKING:
     from sim.cluster.world import ClusterWorld
@@ -38,6 +39,7 @@ class Machine:
         self.clock.offset_ms += self._rng.randint(-cluster.clock_offset_max_ms, cluster.clock_offset_max_ms)
         self.volume = _log_of(world, node_id)
         self.bucket_faults = Faults(latency_s=options.world.bucket_latency_s)
+        self.spill_faults = SpillFaults()
         self._own = self.volume
         self._snapshots: list[Volume] = []
         self._next: Volume | S3WalVolume | None = None

@@ -19,12 +19,13 @@ from automq_broker.contract.adopt import AdoptOutcome, AdoptReport
 from automq_broker.contract.takeover import Survivor
 from automq_broker.controller.balancing.balancer import Balancer, BalancerConfig
 from automq_broker.controller.balancing.decision_log import DecisionLog
+from automq_broker.controller.broker_rpc import BrokerRpcClient
 from automq_broker.controller.config import ClusterConfig
 from automq_broker.controller.config import Identity as ControlIdentity
 from automq_broker.controller.heartbeat import heartbeats
 from automq_broker.controller.node import MetadataNode
 from automq_broker.controller.startup.preflight import preflight
-from automq_broker.engine.dependencies import Identity
+from automq_broker.engine.dependencies import EngineDependencies, Identity
 from automq_broker.engine.lifecycle import startup as engine_start
 from automq_broker.engine.lifecycle.controlled_shutdown import hand_over
 from automq_broker.engine.lifecycle.survivor import NewRequests, TakeoverRunner
@@ -34,13 +35,14 @@ from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.kernel.errors import Corrupt, Fenced
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
 from automq_broker.metadata.rows import Endpoint, NodeRow
-from automq_broker.ports import Clock, WalDevice
+from automq_broker.ports import Clock, Peers, PeerUnavailable, WalDevice
 from automq_broker.settings import Settings
 from automq_broker.settings.live import LiveConfigs
 from automq_broker.wal.superblock import Superblock
 from automq_broker.wire.apis.k20002_submit_commands import SubmitCommandsRequest
 from automq_broker.wire.apis.k20003_node_heartbeat import NodeHeartbeatRequest
 from automq_broker.wire.apis.k20005_describe_nodes import DescribeNodesRequest
+from automq_broker.wire.apis.k20015_copy_batches import CopyBatchesRequest
 from fakes.engine.engine_world import Fate, Workers
 from sim.cluster.network import SimNetwork
 from sim.cluster.volume import AttachedWal
@@ -49,6 +51,7 @@ from sim.environment.clock import load_clock, process_clock
 from sim.environment.process import BrokerProcess, Gone, Process, outside
 from sim.environment.s3_wal import AttachedS3Wal
 from sim.environment.signals import kill
+from sim.environment.spill import SimSpill
 from sim.options import Options
 
 if TYPE_CHECKING:
@@ -58,11 +61,25 @@ T = TypeVar("T")
 
 CHILD_START_S = 1.5
 _HAND_OVER_SHARE = 0.5
+_SPILL_BYTES = 8 << 20
 _EAGER = BalancerConfig(
     is_enabled=True,
     rules=Rules(aims=(GoalThresholds(goal=Goal.NETWORK_IN), GoalThresholds(goal=Goal.LEADERS, slack=1.0))),
     pacing=BalancerIntervals(interval_s=2.0, batch_interval_s=1.0, batch_time_s=5.0, rest_s=3.0),
 )
+
+
+class _OtherBrokers:
+    """Calls other brokers by node id, as `assembly.inter_broker` does. It implements `ports.Brokers`."""
+
+    def __init__(self, control: MetadataNode, peers: Peers) -> None:
+        self._control = control
+        self.request = BrokerRpcClient(control, peers, lambda _: None, "INTERNAL").send_request
+
+    @property
+    def controller_id(self) -> int | None:
+        known = self._control.controller
+        return None if known is None else known.node_id
 
 
 class Member(BrokerProcess):
@@ -90,6 +107,7 @@ class Member(BrokerProcess):
         self._is_draining = False
         self._balancer: Balancer | None = None
         self._decisions = DecisionLog(self.clock)
+        self.spill = SimSpill(world.machine(self.node_id).spill_faults, _SPILL_BYTES, f"spill of {parts['seed']}")
         world.network.places[endpoint] = place
 
     def die(self) -> None:
@@ -142,6 +160,10 @@ class Member(BrokerProcess):
 
     async def serve(self, request: Any) -> Any:
         """Handle a request from another broker."""
+        if isinstance(request, CopyBatchesRequest):
+            if not self.has_engine:
+                raise PeerUnavailable("copies are not served yet")
+            return self.running.engine.copy_store.receive(request)
         service = self.control.service
         if isinstance(request, SubmitCommandsRequest):
             response = await service.submit_commands(request)
@@ -152,6 +174,10 @@ class Member(BrokerProcess):
         if isinstance(request, DescribeNodesRequest):
             return await service.describe_nodes(request)
         return await service.tail(request)
+
+    def _outside(self, wal: WalDevice) -> EngineDependencies:
+        brokers = _OtherBrokers(self.control, self._network.peers(self.endpoint))
+        return replace(super()._outside(wal), brokers=brokers, spill=self.spill)
 
     def _endpoints(self) -> tuple[Endpoint, ...]:
         host, port = self.endpoint.rsplit(":", 1)

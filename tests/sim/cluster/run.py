@@ -63,6 +63,7 @@ class ClusterRun(Run):
         return super()._counts() | {
             "moves": truth.moves,
             "takeovers": truth.takeovers,
+            "takeovers by followers": len(truth.replaced_at),
             "grants to survivors": len(self._world.grants),
             "adoptions": self._world.adoptions,
             "orderly stops": self._trace.counts["stopped"],

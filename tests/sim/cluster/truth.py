@@ -12,8 +12,10 @@ from uuid import UUID
 
 from automq_broker.kernel.errors import AutomqError
 from automq_broker.kernel.ids import NodeId, StreamId
+from automq_broker.metadata.keyspaces import TAKEN_STREAMS
 from automq_broker.metadata.records import (
     BlockLeased,
+    ConfigsChanged,
     NodeRegistered,
     NodeTakenOver,
     ObjectAdded,
@@ -49,6 +51,10 @@ class CommittedMetadata:
         """The WAL with which each node last registered. Only this WAL may hold records that are not in the bucket."""
         self.judges: list[Callable[[Record], None]] = []
         """A workload's own checks, which see each record before it is replayed."""
+        self.replaced_at: dict[int, int] = {}
+        """By broker epoch, the commit in which a follower took streams from that process."""
+        self._opened_for_takeover: list[StreamOpened] = []
+        """The opens at a revoked broker epoch, which only a follower's takeover in the same commit may make."""
         self._last_owner: dict[int, int] = {}
         self._store = store
         self._fail = fail
@@ -75,6 +81,9 @@ class CommittedMetadata:
                 self._fail(
                     Violation(f"5a.13: {what} of node {node_id} at epoch {epoch} counts after {before} was granted")
                 )
+            if self.replaced_at.get(epoch, answer.seq) < answer.seq:
+                what = type(command).__name__
+                self._fail(Violation(f"5a.13: {what} of node {node_id} counts after its follower's takeover"))
 
     def _granted_before(self, node_id: int, seq: int) -> int:
         grants = self._grants.get(node_id, [])
@@ -93,9 +102,23 @@ class CommittedMetadata:
                 for judge in self.judges:
                     judge(record)
                 self.state.replay(record)
+                if isinstance(record, ConfigsChanged):
+                    self._note_taken_streams(batch.seq)
+            for record in self._opened_for_takeover:
+                self._judge_epoch(record.node_id, record.broker_epoch, "StreamOpened")
             self.seq = batch.seq
         self.seq = head.seq
         self.head = head
+
+    def _note_taken_streams(self, seq: int) -> None:
+        for taken in TAKEN_STREAMS.read(self.state).values():
+            if taken.broker_epoch not in self.replaced_at:
+                self.replaced_at[taken.broker_epoch] = seq
+                self._opened_for_takeover = [
+                    each
+                    for each in self._opened_for_takeover
+                    if not (each.broker_epoch == taken.broker_epoch and taken.has(each.stream_id))
+                ]
 
     def _batches(self, head: Head) -> Iterator[Batch]:
         known = set(self.head.deltas) if self.head else set()
@@ -131,7 +154,11 @@ class CommittedMetadata:
         self.logs[record.node_id] = found
 
     def _judge_open(self, record: StreamOpened) -> None:
-        self._judge_epoch(record.node_id, record.broker_epoch, "StreamOpened")
+        node = self.node(record.node_id)
+        if node is not None and node.confirmed_epoch == record.broker_epoch != node.broker_epoch:
+            self._opened_for_takeover.append(record)
+        else:
+            self._judge_epoch(record.node_id, record.broker_epoch, "StreamOpened")
         stream = self.state.stream_head(StreamId(record.stream_id))
         if stream is None:
             self._fail(Violation(f"5a.5: stream {record.stream_id} is opened and does not exist"))
@@ -147,6 +174,8 @@ class CommittedMetadata:
         if node is None or node.broker_epoch != epoch:
             at = "nowhere" if node is None else node.broker_epoch
             self._fail(Violation(f"5a.13: {what} of node {node_id} at epoch {epoch}, which is at {at}"))
+        elif epoch in self.replaced_at:
+            self._fail(Violation(f"5a.13: {what} of node {node_id} at epoch {epoch}, after its follower's takeover"))
 
 
 class _Watched(dict[str, Any]):

@@ -104,6 +104,7 @@ class BrokerProcess(Process):
 
     group_config = GroupConfig()
     rack = ""
+    has_engine = False
 
     def __init__(
         self, *, node_id: int, seed: str, options: Options, settings: Settings, device: SimWal, bucket: SimBucket,
@@ -165,17 +166,21 @@ class BrokerProcess(Process):
         self.running = await engine_start.start(
             identity=identity,
             superblock=superblock,
-            outside=outside(self.bucket, wal, self.clock, self._rng),
+            outside=self._outside(wal),
             metadata=self.control,
             supervisor=supervisor,
             config=self._options.engine,
             budgets=self._options.budgets,
             topics=topic_settings(LiveConfigs(self._settings, self.control)),
         )
+        self.has_engine = True
         await run_clock(self.clock, supervisor)
         self._announce(supervisor)
         self._start_groups(supervisor)
         self.running.engine.open_partitions.announce_all()
+
+    def _outside(self, wal: WalDevice) -> EngineDependencies:
+        return outside(self.bucket, wal, self.clock, self._rng)
 
     def _endpoints(self) -> tuple[Endpoint, ...]:
         return ()

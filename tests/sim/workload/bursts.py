@@ -12,6 +12,7 @@ from random import Random
 from automq_broker.wire import records
 from fakes.storage.memory_bucket import Faults
 from sim.checks.history import Key, Sent, Violation
+from sim.environment.idle import idle
 from sim.environment.process import BrokerProcess
 from sim.workload.clients import Scene
 from sim.workload.producers import Producer
@@ -96,7 +97,7 @@ class Bursts:
     async def run(self, count: int) -> None:
         """Run `count` bursts in sequence. Raises Violation if produce requests stall without a cause."""
         for number in range(count):
-            await asyncio.sleep(self._rng.choice(_QUIET_S))
+            await idle(self._rng.choice(_QUIET_S))
             await self._flood(number)
 
     async def _flood(self, number: int) -> None:

@@ -26,7 +26,8 @@ def _append(engine: Engine, partition: Partition, batch: bytes, done: Done, time
     if not is_named or engine.fast_appender.append(partition.topic, iter([data]), rows, frozenset(range(5)), None):
         engine.append(partition, bytearray(batch), done, timeout_s=timeout_s)
     else:
-        engine.appender.when_durable(partial(done, Appended(rows[0].base_offset, -1, rows[0].log_start_offset)))
+        appended = Appended(rows[0].base_offset, -1, rows[0].log_start_offset)
+        engine.appender.when_durable(partial(done, appended), partition.is_copied)
 
 
 class Producer(Client):
