@@ -46,7 +46,11 @@ Examples:
 @click.option("--duration", type=_POSITIVE, metavar="SECONDS", help="End the load after this time. Default: at Ctrl-C.")
 @click.option("--transactions", is_flag=True, help="Commit a transaction every 100 ms, and abort one in 50.")
 @click.option("--regional", is_flag=True, help="Create a regional topic.")
-@click.option("--replication-factor", type=click.IntRange(1, 32767), help="For Apache Kafka. Default: the broker's.")
+@click.option(
+    "--replication-factor",
+    type=click.IntRange(1, 32767),
+    help="The topic's replication factor. 2 or more asks for a second copy. Default: the broker's.",
+)
 @click.option("--config", "configs", multiple=True, metavar="KEY=VALUE", help="Set a topic config. Can be repeated.")
 @click.option("--max-stall", type=_POSITIVE, metavar="SECONDS", help="Fail if a stall lasts longer.")
 @click.option("--max-p99", type=_POSITIVE, metavar="MS", help="Fail if the 99th percentile of ack latency is higher.")
