@@ -39,10 +39,14 @@ class Cluster:
         """Return the id of the active controller, as the given broker reports it."""
         return self.api(asked).send_request(admin.CLUSTER, admin.Cluster).controller.node_id
 
-    def make_topic(self, name: str, owners: Sequence[int], config: Mapping[str, str] | None = None) -> None:
+    def make_topic(
+        self, name: str, owners: Sequence[int], config: Mapping[str, str] | None = None, *, replicas: int = 1
+    ) -> None:
         """One partition per entry, on that broker; open when this returns."""
         kafka = KafkaAdmin({"bootstrap.servers": self.bootstrap, "log_level": 3})
-        topic = NewTopic(name, len(owners), replica_assignment=[[owner] for owner in owners], config=dict(config or {}))
+        node_ids = range(1, len(self.brokers) + 1)
+        assignment = [[owner, *[each for each in node_ids if each != owner][: replicas - 1]] for owner in owners]
+        topic = NewTopic(name, len(owners), replica_assignment=assignment, config=dict(config or {}))
         kafka.create_topics([topic], request_timeout=60)[name].result(60)
         wait_until(self.is_settled, 60, f"{name} is open", every_s=0.02)
 

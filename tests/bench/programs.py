@@ -12,6 +12,7 @@ _LIBRARIES = {
     "raw_load": [],
     "raw_fetch": [],
     "small_batches": ["-lpthread", "-lssl"],
+    "zone_distance": ["-lpthread"],
     "cloud_disk": ["-shared", "-fPIC", "-ldl"],
 }
 HOW_TO_INSTALL = "apt-get install gcc libc6-dev librdkafka-dev libssl-dev"

@@ -36,6 +36,8 @@ from bench.rows import (
     catch_up,
     cluster_links,
     compaction,
+    copies,
+    copy_failover,
     durability,
     growth,
     large_cluster,
@@ -79,6 +81,7 @@ SMALL_BATCH_ROWS: dict[str, Measure] = {
 
 ROWS: dict[str, Measure] = {
     "three_brokers": three_brokers.three_brokers,
+    "three_brokers_copied": three_brokers.three_brokers_copied,
     **SMALL_BATCH_ROWS,
     "sustained": sustained.sustained,
     "paced": sustained.paced,
@@ -122,6 +125,11 @@ CLUSTER_ROWS: dict[str, Measure] = {
     "read_replica": racks.read_replica,
     "zones": zones.zones,
     "durability": durability.durability,
+    "copies": copies.copies,
+    "copy_broker_loss": copy_failover.copy_broker_loss,
+    "copy_controller_loss": copy_failover.copy_controller_loss,
+    "copy_zone_loss": copy_failover.copy_zone_loss,
+    "copy_takeover_memory": copy_failover.copy_takeover_memory,
     "relay_default_clients": relay_clients.relay_default_clients,
     "relay_recommended_clients": relay_clients.relay_recommended_clients,
     "backup": backup.backup,
@@ -134,6 +142,8 @@ CLUSTER_ROWS: dict[str, Measure] = {
 
 _LATENCY_ROWS = {
     "three_brokers",
+    "three_brokers_copied",
+    "copies",
     "java_defaults",
     "java_many_partitions",
     "java_secured",

@@ -18,6 +18,7 @@ class Socket(NamedTuple):
 _ADDRESSES = re.compile(r"\S+:(\d+)\s+\S+:(\d+)\s+users:.*?pid=(\d+)")
 _SENT = re.compile(r"\bbytes_acked:(\d+)")
 _SENT_AND_RECEIVED = re.compile(r"\bbytes_(?:acked|received):(\d+)")
+_PACKETS = re.compile(r"\bsegs_(?:out|in):(\d+)")
 
 
 def socket_bytes() -> dict[Socket, int]:
@@ -28,6 +29,11 @@ def socket_bytes() -> dict[Socket, int]:
 def sent_bytes() -> dict[Socket, int]:
     """Return the bytes that each socket has sent so far."""
     return _summed(_SENT)
+
+
+def socket_packets() -> dict[Socket, int]:
+    """Return the packets that each socket has sent and received so far, including those with only an ACK."""
+    return _summed(_PACKETS)
 
 
 def _summed(counters: re.Pattern[str]) -> dict[Socket, int]:

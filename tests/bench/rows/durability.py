@@ -2,7 +2,8 @@
 change of durability.
 
 Each round measures three brokers with a disk WAL, adds two with a WAL in the bucket, and measures again. The bucket is
-`delayed_s3`. The records of all clients go to a zonal topic, so only the internal topics change their WAL.
+`delayed_s3`. The records of all clients go to a zonal topic, so only the internal topics change their WAL. Without the pool,
+they are copied to a follower.
 """
 
 import os
@@ -248,5 +249,9 @@ def _change(cluster: Cluster, wanted: Durability) -> None:
 
     change = admin.TopicChange(topic_id=topic().topic_id, set={TOPIC_CONFIG: wanted})
     assert not api.send_request(admin.APPLY_TOPICS, admin.TopicsChanged, admin.TopicsRequest(change=(change,))).refused
-    done = admin.TopicDurability(wanted=wanted, effective=wanted, partitions_pending=0)
-    wait_until(lambda: topic().durability == done and cluster.is_settled(), _PATIENCE_S, f"the topic is {wanted}")
+
+    def is_done() -> bool:
+        now = topic().durability
+        return now is not None and now.wanted == now.effective == wanted and not now.partitions_pending
+
+    wait_until(lambda: is_done() and cluster.is_settled(), _PATIENCE_S, f"the topic is {wanted}")

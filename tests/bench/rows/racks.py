@@ -4,6 +4,7 @@ import re
 import time
 from contextlib import closing
 
+from automq_broker.contract.durability import TOPIC_CONFIG
 from bench import programs
 from bench.cluster import Cluster, cluster_of
 from bench.lanes import Bench, create_topic, wait_zeroed
@@ -54,7 +55,7 @@ def _start_with_backlog(cluster: Cluster, count: int) -> BrokerProcess:
     leader, replica = cluster.brokers
     leader.settings["broker.rack"], replica.settings["broker.rack"] = "leader", "replica"
     leader.start()
-    create_topic(leader.bootstrap, _TOPIC, partitions=_PARTITIONS, replicas=2)
+    create_topic(leader.bootstrap, _TOPIC, partitions=_PARTITIONS, replicas=2, configs={TOPIC_CONFIG: "zonal"})
     programs.run(
         "rdkafka_load", "produce", leader.bootstrap, _TOPIC, messages=count, size=_RECORD_BYTES, partitions=_PARTITIONS,
         acks="all", linger_ms=5, batch_size=262144,

@@ -4,22 +4,26 @@ Kafka's topics have `min.insync.replicas=2`, and its first broker is also the co
 cloud disk's latency. Our brokers upload to `delayed_s3` every 5 s instead of every minute, so that each round includes
 its share of uploads. A round is too short for object compaction, which the rows of `uploads` measure.
 
+In `three_brokers`, our topic is zonal, and only the group's offset commits are copied. In `three_brokers_copied`, it has a
+factor of 3, and the brokers of both clusters are 1 ms apart (`bench.three_zones`).
+
 CPU time and bytes sent are sums over the brokers. The bytes go to clients, to other brokers and to the bucket, and are
 relative to the bytes of the produced values. The rate leaves CPU time free on a host with two CPUs.
 """
 
 import itertools
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from unittest import mock
 from urllib.parse import parse_qs, urlsplit
 
 from bench import cloud_disk, machine, programs
-from bench.cluster import cluster_of
+from bench.cluster import Cluster, cluster_of
 from bench.comparison import (
     Figures,
+    Rounds,
     broker_cpu_seconds,
     by_round,
     figure_row,
@@ -33,7 +37,9 @@ from bench.lanes import Bench, Lane, create_topic, delete_topic, kafka_peer, wai
 from bench.outcome import Demand, Row, middle
 from bench.rows.applications import Load, run_clients
 from bench.socket_bytes import Socket, sent_bytes
+from bench.three_zones import three_zones, zone_distance
 from fakes.processes.broker_process import BrokerProcess
+from fakes.processes.child_process import free_ports
 from fakes.processes.zoned_cluster import metric
 
 LOAD = Load(megabytes_per_s=5, groups=1, producers=2)
@@ -45,10 +51,13 @@ FIGURES = {
 }
 """The titles of the rows that `bench.chart` draws."""
 
-_BROKERS = 3
-_WINDOW_S = 20.0
 _WAL_BYTES = 256 << 20
-_SETTINGS = {"s3.wal.capacity": str(_WAL_BYTES), "s3.wal.upload.interval.ms": "5000"}
+WAL = {"s3.wal.capacity": str(_WAL_BYTES)}
+"""The setting that `write_wal_laps` expects."""
+
+_BROKERS = 3
+_WINDOW_S, _COPIED_WINDOW_S = 20.0, 10.0
+_SETTINGS = WAL | {"s3.wal.upload.interval.ms": "5000"}
 _BUSY_PERCENT_MAX = 85
 _topic_numbers = itertools.count()
 
@@ -88,17 +97,9 @@ def three_brokers(bench: Bench) -> list[Row]:
         clusters = {"ours": stack.enter_context(_our_cluster(bench))}
         if bench.has_kafka:
             clusters["kafka"] = stack.enter_context(_kafka_cluster(bench))
-        *_, last = clusters.values()
-        jvms = [bench.java_clients().pid, *(broker.process.pid for broker in last.brokers)]
-        note = warm_up(bench, jvms, lambda: _measure(bench, last), limit_s=150)
-        _measure(bench, clusters["ours"], window_s=1)
-        lanes = [cluster.brokers[0] for cluster in clusters.values()]
-        rounds = interleave(bench, lanes, lambda lane: _measure(bench, clusters[lane.name]))
-    busy = f"busy share of the host's CPUs in %: {by_round(rounds, 'busy_percent')}"
-    if any(middle([each["busy_percent"] for each in found]) > _BUSY_PERCENT_MAX for found in rounds.values()):
-        busy = f"doubtful: {busy}"
+        rounds, note = _compare(bench, clusters, _WINDOW_S)
     return [
-        figure_row("three brokers: read by the group", "%", rounds, "read_percent", Demand(must=99), note, busy),
+        _read_row("three brokers", rounds, note),
         ratio_row(FIGURES["ack_p50"], "ms", rounds, "ack_p50", Demand(must=2.0, aim=1.0, is_least=False)),
         ratio_row(FIGURES["ack_p99"], "ms", rounds, "ack_p99", Demand(aim=1.0, is_least=False)),
         ratio_row("three brokers: delivery p99 / Kafka", "ms", rounds, "delivery_p99"),
@@ -108,6 +109,60 @@ def three_brokers(bench: Bench) -> list[Row]:
     ]
 
 
+def three_brokers_copied(bench: Bench) -> list[Row]:
+    """The same load on a topic with a factor of 3, in three zones."""
+    with cloud_disk.latency(bench.directory), ExitStack() as stack:
+        zones = stack.enter_context(three_zones(bench, _SETTINGS))
+        write_wal_laps(bench, zones.cluster)
+        lanes = [Lane(name="ours", server=broker) for broker in zones.cluster.brokers]
+        clusters = {"ours": _Cluster(brokers=lanes, replicas=_BROKERS, bucket_port=zones.bucket_port)}
+        if bench.has_kafka:
+            clusters["kafka"] = stack.enter_context(_kafka_cluster(bench, is_in_zones=True))
+        rounds, note = _compare(bench, clusters, _COPIED_WINDOW_S)
+    title, as_good = "three brokers, copied", Demand(aim=1.0, is_least=False)
+    cpu = Demand(must=0.8, aim=0.5, is_least=False)
+    return [
+        _read_row(title, rounds, note),
+        ratio_row(f"{title}: ack p50 / Kafka", "ms", rounds, "ack_p50", as_good),
+        ratio_row(f"{title}: ack p99 / Kafka", "ms", rounds, "ack_p99", as_good),
+        ratio_row(f"{title}: delivery p99 / Kafka", "ms", rounds, "delivery_p99"),
+        ratio_row(f"{title}: CPU of all brokers / Kafka", "cores", rounds, "cores", cpu),
+        ratio_row(f"{title}: bytes sent by all brokers / Kafka", "per byte", rounds, "sent"),
+    ]
+
+
+def busy_note(rounds: Rounds) -> str:
+    """Return a note on the rounds' `busy_percent`, which calls them doubtful if the host was nearly saturated."""
+    busy = f"busy share of the host's CPUs in %: {by_round(rounds, 'busy_percent')}"
+    medians = (middle([each["busy_percent"] for each in found]) for found in rounds.values())
+    return f"doubtful: {busy}" if max(medians) > _BUSY_PERCENT_MAX else busy
+
+
+def write_wal_laps(bench: Bench, cluster: Cluster) -> None:
+    """Write once around each broker's WAL, because the brokers zero-fill them during the first lap."""
+    cluster.make_topic("lap", range(1, _BROKERS + 1))
+    records = bench.messages(_BROKERS * _WAL_BYTES // 1000)
+    programs.run("rdkafka_load", "produce", cluster.bootstrap, "lap", messages=records, size=1000, partitions=_BROKERS)
+    delete_topic(cluster.bootstrap, "lap")
+    for broker in cluster.brokers:
+        wait_zeroed(broker)
+
+
+def _read_row(title: str, rounds: Rounds, note: str) -> Row:
+    figure = f"{title}: read by the group"
+    return figure_row(figure, "%", rounds, "read_percent", Demand(must=99), note, busy_note(rounds))
+
+
+def _compare(bench: Bench, clusters: Mapping[str, _Cluster], window_s: float) -> tuple[Rounds, str]:
+    """Warm the JVMs up and measure the clusters in turns. Return the rounds, and a note on the warm-up."""
+    *_, last = clusters.values()
+    jvms = [bench.java_clients().pid, *(broker.process.pid for broker in last.brokers)]
+    note = warm_up(bench, jvms, lambda: _measure(bench, last), limit_s=150)
+    _measure(bench, clusters["ours"], window_s=1)
+    lanes = [cluster.brokers[0] for cluster in clusters.values()]
+    return interleave(bench, lanes, lambda lane: _measure(bench, clusters[lane.name], window_s)), note
+
+
 @contextmanager
 def _our_cluster(bench: Bench) -> Iterator[_Cluster]:
     with (
@@ -115,25 +170,26 @@ def _our_cluster(bench: Bench) -> Iterator[_Cluster]:
         mock.patch.dict(os.environ, ENVIRONMENT),
         cluster_of(bench, _BROKERS, bucket=(uri := uri_of("data")), settings=_SETTINGS | dict(bench.settings)) as ours,
     ):
-        # The brokers zero-fill their WALs during the first lap.
-        ours.make_topic("lap", range(1, _BROKERS + 1))
-        records = bench.messages(_BROKERS * _WAL_BYTES // 1000)
-        programs.run("rdkafka_load", "produce", ours.bootstrap, "lap", messages=records, size=1000, partitions=_BROKERS)
-        delete_topic(ours.bootstrap, "lap")
-        for broker in ours.brokers:
-            wait_zeroed(broker)
+        write_wal_laps(bench, ours)
         (endpoint,) = parse_qs(urlsplit(uri).query)["endpoint"]
         lanes = [Lane(name="ours", server=broker) for broker in ours.brokers]
         yield _Cluster(brokers=lanes, bucket_port=urlsplit(endpoint).port)
 
 
 @contextmanager
-def _kafka_cluster(bench: Bench) -> Iterator[_Cluster]:
+def _kafka_cluster(bench: Bench, *, is_in_zones: bool = False) -> Iterator[_Cluster]:
     first = kafka_peer(bench.new_directory())
     peers = [first, *(kafka_peer(bench.new_directory(), joins=first) for _ in range(_BROKERS - 1))]
     with ExitStack() as stack:
         for peer in peers:
             peer.settings |= {"offsets.topic.replication.factor": str(_BROKERS), "min.insync.replicas": "2"}
+            if is_in_zones:
+                proxy, port = free_ports(2)
+                stack.enter_context(zone_distance(bench, {proxy: port}))
+                peer.settings["inter.broker.listener.name"] = "INTERNAL"
+                peer.settings["listener.security.protocol.map"] += ",INTERNAL:PLAINTEXT"
+                peer.settings["listeners"] += f",INTERNAL://127.0.0.1:{port}"
+                peer.settings["advertised.listeners"] += f",INTERNAL://127.0.0.1:{proxy}"
             stack.callback(peer.stop)
             peer.start(120)
         yield _Cluster(brokers=[Lane(name="kafka", server=peer) for peer in peers], replicas=_BROKERS)
