@@ -168,5 +168,11 @@ SET: Final = _seconds(10)
 SURVIVOR_TOOK_OVER: Final = _seconds(20)
 """A regional broker loses power while no operator runs -> a new producer writes to all partitions."""
 
+COPY_TAKEN_OVER: Final = _seconds(15)
+"""Power loss of a broker that is not the controller -> copied partitions, groups and transactions work. A product promise."""
+
+COPY_AFTER_ZONE: Final = _seconds(25)
+"""The same when one of three zones is cut off."""
+
 REGIONAL_AFTER_ZONE: Final = _seconds(45)
 """One of three zones is cut off -> regional topics take records, and groups commit."""
