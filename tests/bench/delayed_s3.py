@@ -117,7 +117,8 @@ class _Handler(BaseHTTPRequestHandler):
         )
         view = memoryview(body)
         for start in range(0, size, _STEP_BYTES):
-            self.rfile.readinto(view[start : start + _STEP_BYTES])
+            if self.rfile.readinto(view[start : start + _STEP_BYTES]) < min(_STEP_BYTES, size - start):
+                raise ConnectionAbortedError("the client gave up its request")
             time.sleep(max(0.0, began + min(size, start + _STEP_BYTES) / _BYTES_PER_S - time.monotonic()))
         return body
 

@@ -50,7 +50,7 @@ def copies(bench: Bench) -> list[Row]:
     batches = f"mean batch in bytes: {by_round(copied, 'batch_bytes')}"
     headers = f"without TCP/IP headers; with them: {by_round(copied, 'with_headers')}"
     return [
-        figure_row("copied: read by the group", "%", acks, "read_percent", Demand(must=99), note, busy_note(acks)),
+        figure_row("copied: read by the group", "%", copied, "read_percent", Demand(must=99), note, busy_note(acks)),
         figure_row("copied: ack p50", "ms", copied, "ack_p50", Demand(must=10, is_least=False)),
         _relative_row("copied: ack p50 / zonal", "ms", acks, "ack_p50", Demand(must=1.5, is_least=False)),
         _relative_row("copied: ack p99 / zonal", "ms", acks, "ack_p99", Demand(must=2, is_least=False)),

@@ -7,13 +7,13 @@ The clients are those of `loader/Failover.java`. They send 1 MB/s to a topic wit
 one of their groups. The lost broker also has 48 MB that are not in the bucket, three quarters of the most that a follower holds.
 """
 
-import itertools
 import os
 import signal
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from string import ascii_lowercase
 from typing import Any
 
 from automq_broker.contract import admin
@@ -22,14 +22,15 @@ from bench.comparison import Figures, Rounds, figure_row, repeat, worst_row
 from bench.firewall import Firewall, private_network
 from bench.java_clients import JavaClients
 from bench.lanes import Bench, wait_zeroed
-from bench.outcome import Demand, Row
+from bench.outcome import Demand, NotMeasured, Row
 from bench.socket_bytes import sent_bytes
 from bench.stored_topic import POD_CACHES
 from bench.three_zones import NODE_IDS, ThreeZones, three_zones
-from confluent_kafka.admin import AdminClient
+from confluent_kafka import Consumer, TopicPartition
 from fakes.processes.child_process import wait_until
+from fakes.processes.kafka_peer import java_command, missing_tools
 
-_TOPIC, _BACKLOG = "steady", "backlog"
+_TOPIC, _BACKLOG, _OFFSETS = "steady", "backlog", "__consumer_offsets"
 _LEADERS = list(NODE_IDS) * 4
 _CLIENT_PROPERTIES = {"client.request.timeout.ms": 5000, "client.socket.connection.setup.timeout.ms": 2000}
 _BACKLOG_RECORDS, _RECORD_BYTES = 48_000, 1000
@@ -135,6 +136,9 @@ def _cluster(bench: Bench, *, wal_bytes: int) -> Iterator[tuple[ThreeZones, Fire
 def _fail_over(
     bench: Bench, choose: Callable[[ThreeZones], int], fault: Callable[[ThreeZones, Firewall, int], float]
 ) -> Figures:
+    if (install := missing_tools()) is not None:
+        raise NotMeasured(f"the clients are Java's; install them with: {install}")
+    java_command("Failover")  # downloads the jars, which the private network cannot
     with _cluster(bench, wal_bytes=512 * _MIB) as (zones, firewall):
         clients = JavaClients("Failover", bench.directory / "Failover.log")
         try:
@@ -164,14 +168,16 @@ def _fail_over(
 
 
 def _group_on_each_broker(bootstrap: str) -> list[str]:
-    kafka, groups = AdminClient({"bootstrap.servers": bootstrap, "log_level": 2}), dict[int, str]()
-    for name in itertools.islice(map("group-{}".format, itertools.count()), 50):
-        groups.setdefault(
-            kafka.describe_consumer_groups([name], request_timeout=60)[name].result().coordinator.id, name
-        )
-        if len(groups) == len(NODE_IDS):
-            return list(groups.values())
-    raise AssertionError(f"only the brokers {list(groups)} coordinate groups")
+    """Return a group id for each coordinator. An id of one character hashes to its code point."""
+    with closing(Consumer({"bootstrap.servers": bootstrap, "group.id": "first", "log_level": 2})) as consumer:
+        consumer.committed([TopicPartition(_TOPIC, 0)], 60)  # creates the offsets topic
+
+        def groups() -> dict[int, str]:
+            partitions = consumer.list_topics(_OFFSETS, 30).topics[_OFFSETS].partitions
+            return {partitions[ord(each) % len(partitions)].leader: each for each in ascii_lowercase if partitions}
+
+        wait_until(lambda: groups().keys() == set(NODE_IDS), 60, "every broker coordinates groups", every_s=0.2)
+        return list(groups().values())
 
 
 def _broker(zones: ThreeZones, asked: int, node_id: int) -> admin.Broker:
