@@ -134,6 +134,7 @@ class FollowerLink(Link):
             data=data,
         )
         self._sent += len(data)
+        self._queue.sent_total += len(data)
         self._in_flight[self._start_task("copy of batches", self._exchange(request))] = None
 
     async def _exchange(self, request: CopyBatchesRequest) -> None:

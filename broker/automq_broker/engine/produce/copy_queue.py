@@ -75,6 +75,7 @@ class CopyQueue:
         self.is_short = False
         """Whether there is no follower, in a cluster that refuses writes which were promised a copy."""
         self.refused_total = 0
+        self.sent_total = 0
 
     def add(self, data: bytes | bytearray, first_lsn: int, last_lsn: int, on_release: Callable[[], None]) -> Frame:
         """Add a frame and have it sent. `data` must not change any more."""
