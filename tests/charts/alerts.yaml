@@ -40,6 +40,9 @@ AutoMQConnectionsRefused:
     series: {'automq_connections_refused_total{pod="b0",listener="PLAIN",reason="too many"}': "0+30x20"}
     with: {listener: PLAIN, reason: too many}
   silent: {at: 20m, series: {'automq_connections_refused_total{pod="b0",listener="PLAIN",reason="too many"}': "0+2x20"}}
+AutoMQCopyDegraded:
+  fires: {at: 7m, series: {'automq_copy_protection{pod="b0"}': "2 1x10", 'automq_copy_protection_wanted{pod="b0"}': "2x11"}, with: {pod: b0}}
+  silent: {at: 7m, series: {'automq_copy_protection{pod="b0"}': "2 0 0 2x10", 'automq_copy_protection_wanted{pod="b0"}': "2x12", 'automq_copy_protection{pod="b1"}': "0x12", 'automq_copy_protection_wanted{pod="b1"}': "0x12"}}
 AutoMQWalNearlyFull:
   fires: {at: 7m, series: {'automq_wal_used_bytes{pod="b0"}': "0 70x10", 'automq_wal_capacity_bytes{pod="b0"}': "100x10"}, with: {pod: b0}}
   silent: {at: 7m, series: {'automq_wal_used_bytes{pod="b0"}': "40x10", 'automq_wal_capacity_bytes{pod="b0"}': "100x10", 'automq_wal_used_bytes{pod="b1"}': "1x10", 'automq_wal_capacity_bytes{pod="b1"}': "0x10"}}

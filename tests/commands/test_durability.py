@@ -1,6 +1,7 @@
 """What the commands and the console tell a user about durability, with real brokers of both kinds."""
 
 import pytest
+from automq_broker.commands.common.admin_client import AdminClient
 from automq_broker.contract.durability import TOPIC_CONFIG
 from automq_broker.contract.durability_report import EFFECTIVE_ENTRY, ENTRIES
 from commands.world import Shell, automq
@@ -8,9 +9,10 @@ from confluent_kafka.admin import AdminClient as KafkaAdmin
 from confluent_kafka.admin import ConfigResource, NewTopic
 from console.visiting import Visit
 from fakes.processes.brokers import cluster_processes
+from fakes.processes.child_process import wait_until
 
 TOKEN = "t" * 40
-WARNING = "replication factor 3 makes no copies"
+WARNING = "replication factor 3 makes no copy"
 
 
 @pytest.fixture
@@ -46,7 +48,8 @@ def test_a_zonal_topic_with_three_replicas_has_a_warning_until_it_is_regional(br
     changed = shell("topic", "configs", "payments", "--set", f"{TOPIC_CONFIG}=regional", "--wait", 30)
     assert (changed.code, "Durability: regional" in changed.out) == (0, True), changed
     described = shell("topic", "describe", "payments", "--json")
-    assert described.json[0]["durability"] == {"wanted": "regional", "effective": "regional", "partitions_pending": 0}
+    regional = {"wanted": "regional", "effective": "regional", "partitions_pending": 0, "copies": 2, "followers": []}
+    assert described.json[0]["durability"] == regional
     assert (described.json[0]["replication_factor"], described.json[0]["configs"]) == (3, {TOPIC_CONFIG: "regional"})
     assert visit.ask("topic-durability", topic="payments")["warning"] == ""
     editable = {row["name"]: row["value"] for row in visit.ask("configs", topic="clicks")["configs"]}
@@ -56,13 +59,33 @@ def test_a_zonal_topic_with_three_replicas_has_a_warning_until_it_is_regional(br
     assert "regional" in automq("cluster", "brokers", *options).out
 
 
+def test_a_topic_with_three_replicas_shows_its_copies_and_where_they_are(brokers, tmp_path):
+    for broker, zone in zip(brokers, "ab", strict=True):
+        broker.settings.pop("s3.wal.path", None)
+        broker.settings["broker.rack"] = zone
+        broker.start()
+    first = brokers[0]
+    shell, visit, url = Shell(first.bootstrap), Visit(first.admin_port), f"http://127.0.0.1:{first.admin_port}"
+    assert shell("topic", "create", "payments", "--partitions", 2, "--replication-factor", 3).code == 0
+    for partition in (0, 1):
+        assert shell("produce", "payments", "--partition", partition, text="one\n").code == 0
+    where = "2; broker 1 (a) copies to 2 (b), broker 2 (b) copies to 1 (a)"
+    wait_until(lambda: visit.ask("topic-durability", topic="payments")["copies"] == where, 30, "both followers")
+    described = shell("topic", "describe", "payments")
+    assert ("Durability: regional" in described.out, f"Copies: {where}" in described.out) == (True, True), described
+    assert WARNING not in described.err + first.process.log()
+    status = automq("cluster", "status", "--admin", url, "--token-file", tmp_path / "token")
+    assert "Copies      broker 2 (b) copies to 1 (a)" in status.out
+    assert 'automq_topic_copies{topic="payments"} 2' in AdminClient([url]).page("/metrics")
+
+
 @pytest.mark.filterwarnings("ignore:alter_configs has been deprecated")
 def test_a_tool_may_write_back_every_config_that_it_reads_and_a_lost_guarantee_is_logged(brokers):
     disk, bucket = brokers
     disk.start()
     shell, kafka = Shell(disk.bootstrap), KafkaAdmin({"bootstrap.servers": disk.bootstrap})
     create_with_three_replicas(disk, "payments")
-    assert "--second-pool" in shell("topic", "configs", "payments", "--set", f"{TOPIC_CONFIG}=regional").err
+    assert "brokers in two zones" in shell("topic", "configs", "payments", "--set", f"{TOPIC_CONFIG}=regional").err
     bucket.start()
     assert shell("topic", "configs", "payments", "--set", f"{TOPIC_CONFIG}=regional", "--wait", 30).code == 0
 

@@ -31,7 +31,6 @@ def test_a_misspelt_topic_and_a_read_from_the_end_get_a_notice(tmp_path, capsys)
         ("topic list --bootstrap-server http://localhost:9092", "is a web address; write a Kafka listener's HOST:PORT"),
         ("produce --topic orders", "The topic is an argument here: automq produce TOPIC"),
         ("topic describe --topic orders", "The topic is an argument here: automq topic describe TOPIC"),
-        ("topic create orders --replication-factor 3", "omit --replication-factor"),
     ],
 )
 def test_a_usage_error_says_what_to_type(words, hint, capsys):

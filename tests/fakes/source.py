@@ -231,6 +231,7 @@ class FakeTopic:
     logs: list[FakeLog]
     configs: dict[str, str]
     is_internal: bool = False
+    replication_factor: int = 1
 
 
 @dataclass
@@ -402,7 +403,9 @@ class FakeSource:
                 found[name] = SourceTopic(name, NO_TOPIC_ID, (), error=error)
             else:
                 partitions = tuple(SourcePartition(log.leader, log.leader_epoch) for log in topic.logs)
-                found[name] = SourceTopic(name, topic.topic_id, partitions, topic.is_internal)
+                found[name] = SourceTopic(
+                    name, topic.topic_id, partitions, topic.is_internal, replication_factor=topic.replication_factor
+                )
         brokers = {each: f"source-{each}:9092" for each in cluster.brokers}
         result = SourceMetadata(
             cluster_id=cluster.cluster_id,

@@ -1,4 +1,4 @@
-"""Grafana dashboard for the WAL, uploads, reads, log compaction and metadata."""
+"""Grafana dashboard for the WAL, second copies, uploads, reads, log compaction and metadata."""
 
 from tools.dashboards.panels import (
     BROKER,
@@ -41,6 +41,29 @@ LOG_PAGE = Dashboard(
                     (
                         (rate("automq_backpressure_waited_total", "pod"), "{{pod}} waited"),
                         (rate("automq_backpressure_timed_out_total", "pod"), "{{pod}} timed out"),
+                    ),
+                ),
+            ),
+        ),
+        (
+            "Second copies",
+            (
+                Panel("Copy confirmation latency", "s", quantiles("automq_copy_confirmation_seconds")),
+                each_broker("Sent to followers", "Bps", rate("automq_copy_sent_bytes_total", "pod")),
+                each_broker("Bytes waiting for their copy", "bytes", "automq_copy_waiting_bytes{$selector}"),
+                Panel("Held as a follower", "bytes", (("automq_copy_held_bytes{$selector}", "{{pod}} {{place}}"),)),
+                each_broker(
+                    "Protection: 0 none, 1 a broker's loss, 2 a zone's",
+                    "none",
+                    "automq_copy_protection{$selector} and automq_copy_partitions{$selector} > 0",
+                ),
+                Panel(
+                    "Refused batches, follower changes and takeovers",
+                    "ops",
+                    (
+                        (rate("automq_copy_refused_total", "pod"), "{{pod}} refused"),
+                        (rate("automq_copy_follower_changes_total", "pod"), "{{pod}} changes"),
+                        (rate("automq_copy_takeovers_total", "pod"), "{{pod}} takeovers"),
                     ),
                 ),
             ),

@@ -19,7 +19,7 @@ from typing import Any, TypeVar
 from pydantic import ValidationError
 
 from automq_broker.admin import cluster_views as views
-from automq_broker.admin.cluster_actions import ClusterActions, UnknownBroker
+from automq_broker.admin.cluster_actions import ClusterActions, SavingCopy, UnknownBroker
 from automq_broker.admin.cost import ClusterCost
 from automq_broker.admin.failover_report import FailoverReport
 from automq_broker.admin.http import Handler, Request, Response, Routes, describe_validation_error, problem
@@ -349,6 +349,8 @@ def _problem_of(error: Exception) -> Response:  # noqa: PLR0911 - one per kind o
             return problem(HTTPStatus.BAD_REQUEST, str(error))
         case Refused() | Fenced() | NotMine():
             return problem(HTTPStatus.CONFLICT, str(error))
+        case SavingCopy():
+            return problem(HTTPStatus.SERVICE_UNAVAILABLE, str(error), {"Retry-After": "1"}, code=refusals.SAVING_COPY)
         case Retry():
             return problem(
                 HTTPStatus.SERVICE_UNAVAILABLE, str(error), {"Retry-After": f"{max(1, round(error.delay_s))}"}

@@ -58,6 +58,10 @@ _LOG_COST = 50
 _ROW_COST = 4
 
 
+class SavingCopy(Retry):
+    """Raised when a WAL cannot be given up yet, because a follower has not finished its takeover."""
+
+
 class UnknownBroker(ClientFault):
     """Raised when an admin API call names a broker id that is not registered."""
 
@@ -214,13 +218,20 @@ class ClusterActions:
         )
 
     async def _save_copy(self, node_id: NodeId) -> None:
-        """Have a dead broker's follower take over, also without a majority, and wait a while until it has."""
+        """Have a dead broker's follower take over, also without a majority, and wait a while until it has.
+
+        Raises SavingCopy if that takes longer.
+        """
         if (grant := copies.grant_for(self._metadata.state, self._node(node_id))) is not None:
             await self._metadata.submit(grant)
         deadline = self._clock.monotonic() + _SAVE_COPY_S
-        while (node := self._node(node_id)).status is not NodeStatus.ACTIVE and self._clock.monotonic() < deadline:
-            if copies.follower_of(self._metadata.state, node) is None:
+        while (node := self._node(node_id)).status is not NodeStatus.ACTIVE:
+            if (follower := copies.follower_of(self._metadata.state, node)) is None:
                 return
+            if self._clock.monotonic() >= deadline:
+                raise SavingCopy(
+                    f"broker {follower.node_id} is still saving its copy of broker {node_id}'s records", 1.0
+                )
             await asyncio.sleep(_SAVE_COPY_POLL_S)
 
     async def stop_cluster(self, request: admin.StopClusterRequest) -> admin.ClusterStopping:

@@ -18,7 +18,7 @@ from automq_broker.contract.durability import WalKind
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import NodeId
 from automq_broker.kernel.steps import Steps, mapped
-from automq_broker.metadata import features, restored
+from automq_broker.metadata import copies, features, restored
 from automq_broker.metadata.control.topics import cordoned_by, is_cordoned
 from automq_broker.metadata.durability import wal_of
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
@@ -156,7 +156,7 @@ def _broker(
 def partitions(state: State, *, after: str = "", limit: int = admin.PAGE_ROWS_MAX) -> Steps[admin.Partitions]:
     """GET /v1/partitions: up to `limit` rows after the row named `after` (topic/number). Raises ClientFault."""
     wanted = islice(_rows_after(state, *_cursor(after)), limit + 1)
-    rows = yield from mapped(lambda each: _partition(*each), wanted, _ROW_COST)
+    rows = yield from mapped(lambda each: _partition(state, *each), wanted, _ROW_COST)
     found = tuple(rows[:limit])
     last = found[-1] if len(rows) > limit else None
     return admin.Partitions(partitions=found, next=f"{last.topic}/{last.partition}" if last else None)
@@ -181,7 +181,9 @@ def _rows_after(state: State, topic_name: str, index: int) -> Iterator[tuple[str
                     yield name, stream
 
 
-def _partition(topic: str, stream: Stream) -> admin.Partition:
+def _partition(state: State, topic: str, stream: Stream) -> admin.Partition:
+    leader = state.nodes.get(NodeId(stream.owner)) if stream.is_open and stream.is_copied else None
+    follower = None if leader is None else copies.follower_of(state, leader)
     return admin.Partition(
         topic=topic,
         partition=stream.partition,
@@ -191,6 +193,7 @@ def _partition(topic: str, stream: Stream) -> admin.Partition:
         leader_epoch=stream.epoch,
         start_offset=stream.start_offset,
         committed_end=stream.committed_end,
+        follower=None if follower is None else follower.node_id,
     )
 
 

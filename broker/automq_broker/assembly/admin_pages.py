@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from automq_broker.adapters.bucket.metered import MeteredBucket
 from automq_broker.adapters.credentials.secret_files import SecretFiles
 from automq_broker.adapters.process.cpu_limit import cpu_limit
-from automq_broker.admin import broker_samples
+from automq_broker.admin import broker_samples, copy_samples
 from automq_broker.admin.api import ClusterApi
 from automq_broker.admin.broker_status import BrokerStatus, MemoryBudgets, ServingBroker
 from automq_broker.admin.cleaner_samples import cleaner_samples
@@ -191,6 +191,10 @@ class AdminPages:
         self._metrics.add_source(lambda: broker_samples.engine_samples(engine))
         self._metrics.add_large_source(lambda: cleaner_samples(engine.cleaner, engine.internal_cleaner.cleaner))
         self._metrics.add_large_source(lambda: broker_samples.partition_samples(engine))
+        self._metrics.add_source(lambda: copy_samples.traffic_samples(engine, running.copy_takeovers))
+        self._metrics.add_large_source(
+            lambda: copy_samples.protection_samples(control.state, engine.node_id, copy_samples.copied_topics(engine))
+        )
         self._metrics.add_source(lambda: broker_samples.control_samples(control))
         self._metrics.add_large_source(lambda: in_steps(broker_samples.group_samples(groups, end_of)))
         self._metrics.add_large_source(

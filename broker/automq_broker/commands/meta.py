@@ -169,10 +169,10 @@ def _streams(_head: "Head", state: "State", wanted: "set[int] | None") -> Iterat
         for stream_id in partitions:
             stream = state.stream(stream_id)
             if stream is not None:
-                yield _stream(topic.name, stream)
+                yield _stream(topic.name, stream, is_copied=state.streams[stream_id].is_copied)
 
 
-def _stream(topic: str, stream: "StreamRow") -> Row:
+def _stream(topic: str, stream: "StreamRow", *, is_copied: bool) -> Row:
     return {
         "stream": stream.stream_id,
         "topic": topic,
@@ -180,6 +180,7 @@ def _stream(topic: str, stream: "StreamRow") -> Row:
         "status": stream.status.name,
         "owner": stream.owner,
         "epoch": stream.epoch,
+        "is_copied": is_copied,
         "start_offset": stream.start_offset,
         "committed_end": stream.committed_end,
         "bytes": sum(each.length for each in stream.ranges),

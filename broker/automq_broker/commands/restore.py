@@ -157,9 +157,8 @@ def _print(result: "RestoreResult") -> None:
         f"The new cluster is {origin.cluster_id}. Topics: {result.topics}. Size: {size_text(result.size_bytes)}."
     )
     if result.regional_topics:
-        click.echo(
-            f"Regional topics: {result.regional_topics}. They need a regional broker, or automq.durability=zonal."
-        )
+        needs = "brokers in two zones, a regional broker" if result.has_copies else "a regional broker"
+        click.echo(f"Regional topics: {result.regional_topics}. They need {needs}, or automq.durability=zonal.")
     click.echo(f"Start its brokers with empty WALs. Retention, links and table workers wait for `{RELEASE_COMMAND}`.")
 
 

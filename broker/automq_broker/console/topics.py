@@ -11,7 +11,7 @@ from automq_broker.contract import durability_report
 from automq_broker.kafka_client.connection import checked, checked_topic
 from automq_broker.kernel.steps import mapped
 from automq_broker.metadata.configs import table
-from automq_broker.metadata.configs.topic import ALL_CONFIGS
+from automq_broker.metadata.configs.topic import ALL_CONFIGS, DURABILITY
 from automq_broker.metadata.configs.values import TopicConfig
 from automq_broker.wire.apis.k19_create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from automq_broker.wire.apis.k20_delete_topics import DeleteTopicsRequest
@@ -102,6 +102,8 @@ async def partitions(client: Client, request: Partitions) -> Json:
 async def configs(client: Client, request: TopicRequest) -> Json:
     """Return each topic config with its value, its description, and the default that applies if the topic does not set it."""
     described = {row.name: _config(row) for row in await config_rows(client, request.topic) if not row.read_only}
+    if DURABILITY.name not in described:  # brokers leave it out unless it is chosen or named
+        described |= {row.name: _config(row) for row in await config_rows(client, request.topic, [DURABILITY.name])}
     # Brokers describe a table config only where it is set, but the user must be able to set it here.
     unset = [_unset(config) for config in table.SUPPORTED if config.name not in described]
     return {"configs": [*described.values(), *unset]}

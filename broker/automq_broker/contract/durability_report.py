@@ -19,6 +19,11 @@ ENTRIES: Final = (TOPIC_CONFIG, EFFECTIVE_ENTRY, PENDING_ENTRY, COPIES_ENTRY, FO
 READ_ONLY_ENTRIES: Final = frozenset(ENTRIES) - {TOPIC_CONFIG}
 """Requests that set these succeed without storing them, because some tools write back every entry that they read."""
 
+PREFIX: Final = "durability:"
+"""DescribeConfigs returns ENTRIES for the topic resource `durability:NAME`, alone in a request. It is for clients that
+cannot name the entries they want. An older broker refuses it with INVALID_TOPIC_EXCEPTION.
+"""
+
 _NONE: Final = "none"
 
 
@@ -82,12 +87,15 @@ def meaning(durability: TopicDurability) -> str:
 
 
 def _why_copies_are_zonal(durability: TopicDurability) -> str:
+    count = durability.partitions_pending
+    if count and durability.wanted is Durability.REGIONAL:
+        return f"the topic is regional once {_partitions_have(count)} moved, or been reopened with a follower"
     if alone := [str(each.leader) for each in durability.followers if each.follower is None]:
         brokers = f"broker {alone[0]} has" if len(alone) == 1 else f"brokers {', '.join(alone)} have"
         return f"the newest records have one copy only, because {brokers} no follower"
     if durability.copies == 2:
         return "acknowledged records survive the loss of a broker, but their copy is not in another zone"
-    if count := durability.partitions_pending:
+    if count:
         return f"the newest records have one copy only, until {_partitions_have(count)} moved or been reopened"
     return "the newest records of some partitions have one copy only"
 

@@ -154,6 +154,46 @@ BACKPRESSURE_TIMED_OUT = _counter(
     "automq_backpressure_timed_out_total", "Batches that failed with REQUEST_TIMED_OUT while waiting for WAL space."
 )
 
+# --- second copies
+COPY_PARTITIONS = _gauge("automq_copy_partitions", "Partitions that this broker leads, and copies to its follower.")
+COPY_FOLLOWER = _gauge("automq_copy_follower", "Broker id of this broker's follower, or -1.")
+COPY_PROTECTION = _gauge(
+    "automq_copy_protection",
+    "Which loss this broker's copied partitions survive. 0: none, as it has no follower. 1: a broker's. 2: a zone's.",
+)
+COPY_PROTECTION_WANTED = _gauge(
+    "automq_copy_protection_wanted",
+    "What automq_copy_protection should be. 0 without copied partitions. 2 if one of them is regional, or if the "
+    "cluster has a broker in another zone, even a failed one. Otherwise 1.",
+)
+TOPIC_COPIES = _gauge(
+    "automq_topic_copies",
+    "Copies of a copied topic's newest records, 1 or 2, in the partitions that this broker leads. Limited to 1000 topics.",
+    "topic",
+)
+TOPIC_COPIES_OMITTED = _gauge(
+    "automq_topic_copies_omitted", "Series of automq_topic_copies omitted because there are too many."
+)
+COPY_SENT = _counter("automq_copy_sent_bytes_total", "Bytes of batches sent to followers, including repeats.")
+COPY_CONFIRMATIONS = Metric(
+    "automq_copy_confirmation_seconds",
+    Kind.HISTOGRAM,
+    "Time from submitting a WAL write until both the WAL and the follower have its copied batches.",
+)
+COPY_WAITING = _gauge("automq_copy_waiting_bytes", "Bytes of copied batches that wait for the WAL or the follower.")
+COPY_REFUSED = _counter(
+    "automq_copy_refused_total", "Batches refused with NOT_ENOUGH_REPLICAS, because they could not get their copy."
+)
+COPY_FOLLOWER_CHANGES = _counter(
+    "automq_copy_follower_changes_total", "Times that this broker chose a follower, or to go on without one."
+)
+COPY_HELD = _gauge(
+    "automq_copy_held_bytes", "Bytes that this broker holds as a follower, by place: memory or spilled.", "place"
+)
+COPY_TAKEOVERS = _counter(
+    "automq_copy_takeovers_total", "Times that this broker took over a leader's partitions from its copy."
+)
+
 # --- upload, caches, bucket
 UPLOAD_OBJECTS = _counter("automq_upload_objects_total", "Objects uploaded from the WAL.")
 UPLOAD_BYTES = _counter("automq_upload_bytes_total", "Bytes of objects uploaded from the WAL.")

@@ -101,6 +101,8 @@ class SourceTopic(NamedTuple):
     partitions: Sequence[SourcePartition]
     is_internal: bool = False
     error: int = 0
+    replication_factor: int = 0
+    """The length of its shortest replica list, because a reassignment lengthens some. It is 0 if none is reported."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -169,6 +169,7 @@ class NewLinkedTopic:
     partitions: int
     source_topic_id: UUID = NO_UUID
     configs: Mapping[str, str] = field(default_factory=dict)
+    replication_factor: int = 1
     state: TopicState = TopicState.FOLLOWING
     """FOLLOWING, PAUSED or DEMOTING. An existing topic that clients may be writing to must begin as DEMOTING."""
 

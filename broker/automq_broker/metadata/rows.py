@@ -30,6 +30,12 @@ REPLICATION_CONFIG: Final = "automq.replication.factor"
 It is stored among the topic's configs because every release preserves those; clients can neither see nor set it.
 """
 
+REPLICAS_MAX: Final = 32
+"""The highest replication factor that is reported. A higher one is accepted and reported as this value.
+
+Every response about a topic lists each replica of each partition.
+"""
+
 REPLICA_LIST_PREFIX: Final = "automq.replicas."
 """Followed by a partition's index: the broker ids that a client assigned to it. Stored and hidden like REPLICATION_CONFIG."""
 

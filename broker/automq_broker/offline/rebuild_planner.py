@@ -444,6 +444,8 @@ class _Planner:
             self._notes += [
                 "objects do not know configs of topics, brokers and groups, ACLs, credentials and quotas: set them again",
                 f"objects do not know durabilities: with two pools, set {DEFAULT_CONFIG} and those of topics again",
+                "objects do not know replication factors: for second copies, run `automq cluster finish-upgrade`, and "
+                "set min.insync.replicas=2 or automq.durability=regional on those topics",
                 "objects do not know deletion protection, topic policies and the trash's retention: set them again",
                 "objects do not know trims: records that retention or DeleteRecords had removed may be back",
                 "objects do not know deletions: topics that were in the trash or deleted in the last minutes may be back",

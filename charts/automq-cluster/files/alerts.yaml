@@ -32,7 +32,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Brokers of NAMESPACE/NAME that are {{ $labels.status }}: {{ $value }}"
-          description: A fenced broker's partitions are offline until it returns or its takeover completes.
+          description: A fenced broker's partitions are offline until it returns or they are taken over. Its follower takes the copied ones.
           runbook_url: RUNBOOKS/AutoMQBrokerFenced.md
       - alert: AutoMQLoopDelayed
         expr: >-
@@ -69,6 +69,14 @@ groups:
           summary: NAMESPACE/NAME is refusing connections
           description: "Listener {{ $labels.listener }} refuses {{ $value | humanize }} connections per second: {{ $labels.reason }}."
           runbook_url: RUNBOOKS/AutoMQConnectionsRefused.md
+      - alert: AutoMQCopyDegraded
+        expr: automq_copy_protection{job="NAMESPACE/NAME"} < automq_copy_protection_wanted{job="NAMESPACE/NAME"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The copied partitions of {{ $labels.pod }} are less protected than they should be
+          description: The broker has {{ if eq $value 0.0 }}no follower{{ else }}a follower that is not in another zone{{ end }}. One more failure could lose its newest records.
+          runbook_url: RUNBOOKS/AutoMQCopyDegraded.md
   - name: automq-log-and-bucket
     rules:
       - alert: AutoMQWalNearlyFull
@@ -111,7 +119,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Broker {{ $labels.pod }} cannot use the bucket
-          description: The bucket refuses requests or does not respond. With a WAL on disk, producers are served until it is full.
+          description: The bucket refuses requests or does not respond. With a WAL on disk, producers are served until it is full, or for copied topics until the follower is.
           runbook_url: RUNBOOKS/AutoMQBucketTrouble.md
       - alert: AutoMQBucketErrors
         expr: >-

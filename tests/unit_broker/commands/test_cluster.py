@@ -13,12 +13,14 @@ from typing import NamedTuple
 from uuid import UUID
 
 import pytest
+from automq_broker.admin import cluster_actions
 from automq_broker.cli import INTERRUPTED, OK, REFUSED, run
-from automq_broker.commands.cluster import actions
+from automq_broker.commands.cluster import actions, wal_loss
 from automq_broker.commands.cluster.options import DEGRADED
 from automq_broker.commands.common import stall_detection
 from automq_broker.contract.local import CLUSTER_FILE, LocalCluster
 from automq_broker.kernel.ids import NodeId, ObjectId
+from automq_broker.metadata import features
 from automq_broker.metadata.commands import (
     AllocateObjectIds,
     FenceNode,
@@ -27,6 +29,7 @@ from automq_broker.metadata.commands import (
     TakeoverDone,
     TakeOverNode,
 )
+from automq_broker.metadata.copies import CloseFromCopy, SetFollower
 from automq_broker.metadata.rows import NodeStatus
 from automq_broker.objects.keys import data_key
 from fakes.metadata.admin_api import TOKEN, serving
@@ -258,6 +261,37 @@ def test_wal_loss_is_accepted_only_after_it_was_shown_and_confirmed(shell: Shell
     assert "may still acknowledge" in agreed.err
     assert "given up" in shell.cluster("brokers").out
     assert world.state.open_streams_of(NodeId(2)) == []
+
+
+def test_wal_loss_waits_for_the_follower_and_does_not_list_what_it_saves(
+    shell: Shell, world: MetaWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world.state.replay(features.of_new_cluster())
+    stream_id = world.topic("bills", replication_factor=3, owners=(2,)).partitions[0].stream_id
+    world.open(stream_id)
+    leader, follower = world.epochs[2], world.epochs[1]
+    world.do(SetFollower(node_id=2, broker_epoch=leader, number=1, follower_id=1, follower_epoch=follower))
+    assert "broker 2 (b) copies to 1 (a)" in shell.cluster("status").out
+    shell.cluster("fence", "2")
+    takeover = CloseFromCopy(
+        node_id=1,
+        broker_epoch=follower,
+        leader_id=2,
+        leader_epoch=leader,
+        number=1,
+        epochs={stream_id: 0},
+        ends={stream_id: 0},
+        objects=(),
+    )
+    monkeypatch.setattr(cluster_actions, "_SAVE_COPY_S", 0)
+    monkeypatch.setattr(wal_loss, "time", SimpleNamespace(monotonic=lambda: 0, sleep=lambda _: world.do(takeover)))
+    monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
+    ended = shell.cluster("accept-wal-loss", "2")
+    assert ended.code == OK, ended
+    assert "Broker 1 has a copy of 1 of broker 2's partitions" in ended.err
+    assert "Waiting: broker 1 is still saving" in ended.err
+    assert "saved from their copy, and lost nothing: 1." in ended.out
+    assert ("orders-" in ended.out, "bills-" in ended.out + ended.err) == (True, False)
 
 
 def test_a_zone_is_given_up_after_one_list_one_warning_and_one_question(

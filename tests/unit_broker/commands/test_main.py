@@ -106,9 +106,9 @@ def test_up_shows_its_own_spelling_of_an_option_that_a_broker_names(capsys: pyte
     [
         ("log.dirs", "automq.data.dir or --data"),
         ("log.dir", "automq.data.dir or --data"),
-        ("transaction.state.log.replication.factor", "nothing is replicated"),
-        ("transaction.state.log.min.isr", "nothing is replicated"),
-        ("share.coordinator.state.topic.min.isr", "nothing is replicated"),
+        ("transaction.state.log.replication.factor", "no replica fetchers"),
+        ("transaction.state.log.min.isr", "no replica fetchers"),
+        ("share.coordinator.state.topic.min.isr", "no replica fetchers"),
         ("controller.quota.window.num", "no sampling windows"),
     ],
 )

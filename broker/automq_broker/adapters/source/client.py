@@ -397,7 +397,8 @@ def _topic(row: Any) -> SourceTopic:
     known = {each.partition_index: SourcePartition(each.leader_id, each.leader_epoch) for each in row.partitions}
     partitions = () if row.error_code else tuple(known.get(i, SourcePartition(-1, -1)) for i in range(len(known)))
     is_internal = row.is_internal or row.name == _TIERED_STORAGE_TOPIC
-    return SourceTopic(row.name, row.topic_id.bytes, partitions, is_internal, row.error_code)
+    factor = min((len(each.replica_nodes) for each in row.partitions if each.leader_id >= 0), default=0)
+    return SourceTopic(row.name, row.topic_id.bytes, partitions, is_internal, row.error_code, factor)
 
 
 @cache

@@ -11,6 +11,7 @@ from automq_broker.commands.common.output import echo, time_text
 from automq_broker.contract import admin
 from automq_broker.contract.admin.restore import RestoredFrom
 from automq_broker.contract.durability import Durability
+from automq_broker.contract.durability_report import follower_texts
 from automq_broker.contract.restore import RELEASE_COMMAND
 from automq_broker.kernel.addresses import host_and_port
 
@@ -67,6 +68,7 @@ def status(client: AdminClient, as_json: bool) -> None:
         f"Partitions  {cluster.partitions}, {cluster.partitions_served} served, {cluster.partitions_moving} moving",
         f"Recoveries  {cluster.recoveries}",
         *_durability(cluster.durability),
+        *(f"Copies      {each}" for each in follower_texts(cluster.durability.followers)),
         *_restore(cluster.restored_from),
         *_holds(cluster),
         *_upgrade(cluster),
@@ -95,7 +97,7 @@ def _restore(found: RestoredFrom | None) -> list[str]:
     lines = [f"Restored    from point {found.point} of {found.source_cluster_id}, taken {time_text(found.point_ms)}"]
     if found.partitions_unplaced:
         why = (
-            ". Regional topics need a regional broker, or automq.durability=zonal"
+            ". Regional topics need a second broker, a regional broker, or automq.durability=zonal"
             if found.lacks_regional_broker
             else ""
         )

@@ -1,6 +1,7 @@
 """`automq cluster accept-wal-loss`: continue without the WAL of one broker, or without those of a whole zone."""
 
 import time
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
@@ -8,18 +9,22 @@ import click
 from rich.table import Table
 
 from automq_broker.commands.cluster.options import client_options, table
-from automq_broker.commands.common.admin_client import AdminClient, Unreachable
+from automq_broker.commands.common.admin_client import AdminClient, ErrorResponse, Unreachable
 from automq_broker.commands.common.kafka_client import Cluster, cluster_options, is_given
 from automq_broker.commands.common.local_cluster import running_cluster
 from automq_broker.commands.common.output import confirm, console, echo, print_json
 from automq_broker.commands.group import ahead
 from automq_broker.contract import admin
+from automq_broker.contract.admin import refusals
 from automq_broker.contract.durability import Durability
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 
 _OPENING_S = 30.0
 """How long to wait for other brokers to open the partitions, which include the groups' coordinators."""
+_SAVING_S = 600.0
+"""How long to wait for a follower to upload its copy, which can have gigabytes after an outage of the bucket."""
+_REQUEST_S = 60.0
 _POLL_S = 0.5
 _WARNING = (
     "Warning: a broker that is only cut off may still acknowledge records to the clients that reach it, until it learns "
@@ -51,6 +56,9 @@ def accept_wal_loss(
     partition. The command shows the affected offsets and asks for confirmation. It needs no proof that the brokers are
     dead, and a broker that is only cut off may still acknowledge records.
 
+    If a broker's follower still serves, the command first waits until it has saved its copy. The copied partitions then
+    lose nothing, unless that copy is incomplete.
+
     The cluster rejects the volumes permanently, and the brokers can start on new ones. Keep the volumes: `automq wal
     export` recovers their records into another topic.
 
@@ -61,8 +69,10 @@ def accept_wal_loss(
         raise click.UsageError("give either NODE or --zone")
     known = _brokers(client, node)
     chosen = _in_zone(known, zone) if zone is not None else [broker_with_id(known, node)]
+    owners = {each.node_id for each in chosen}
+    at_stake = [each for each in _partitions(client) if each.owner in owners]
     if not yes:
-        _show_what_is_lost(client, chosen)
+        _show_what_is_lost(chosen, at_stake)
     echo(_WARNING, err=True)
     if not yes:
         confirm(f"Discard the records that exist only in {'this WAL' if len(chosen) == 1 else 'these WALs'}?")
@@ -73,7 +83,7 @@ def accept_wal_loss(
     finally:
         # A later refusal does not undo the earlier brokers' losses, and a repeated command no longer lists them.
         if accepted:
-            _report(client, cluster, accepted, zone, as_json=as_json)
+            _report(client, cluster, accepted, zone, saved=_saved(at_stake, accepted), as_json=as_json)
 
 
 def _brokers(client: AdminClient, node: int | None) -> Sequence[admin.Broker]:
@@ -129,12 +139,26 @@ def _ids(brokers: Iterable[admin.Broker | admin.WalLossAccepted]) -> str:
     return ", ".join(str(each.node_id) for each in brokers)
 
 
-def _show_what_is_lost(client: AdminClient, chosen: Sequence[admin.Broker]) -> None:
+def _show_what_is_lost(chosen: Sequence[admin.Broker], at_stake: Sequence[admin.Partition]) -> None:
     for each in chosen:
         volume = f"volume {each.volume_uuid} ({each.volume_handle})"
         echo(f"Broker {each.node_id} is {each.status}; its write-ahead log is {volume}.", err=True)
-    owners = {each.node_id for each in chosen}
-    console(is_error=True).print(_losses((each.owner, each) for each in _partitions(client) if each.owner in owners))
+    copied = Counter((each.owner, each.follower) for each in at_stake if each.follower is not None)
+    for (owner, follower), count in sorted(copied.items()):
+        echo(
+            f"Broker {follower} has a copy of {count} of broker {owner}'s partitions, and saves it first. They are not "
+            "listed here, and lose records only if that copy is incomplete or its broker fails.",
+            err=True,
+        )
+    console(is_error=True).print(_losses((each.owner, each) for each in at_stake if each.follower is None))
+
+
+def _saved(at_stake: Iterable[admin.Partition], accepted: Sequence[admin.WalLossAccepted]) -> int:
+    """Count the partitions that had a copy and were not lost. Those of a broker with an incomplete list are left out."""
+    owners = {answer.node_id for answer in accepted if answer.total == len(answer.lost)}
+    lost = {(each.topic, each.partition) for answer in accepted for each in answer.lost}
+    copied = (each for each in at_stake if each.follower is not None and each.owner in owners)
+    return sum((each.topic, each.partition) not in lost for each in copied)
 
 
 def _partitions(client: AdminClient) -> Iterator[admin.Partition]:
@@ -158,11 +182,27 @@ def _accept(client: AdminClient, broker: admin.Broker) -> admin.WalLossAccepted:
         volume_uuid=broker.volume_uuid,
         volume_handle=broker.volume_handle,
     )
-    return client.send_request(admin.ACCEPT_WAL_LOSS, admin.WalLossAccepted, question)
+    patient, ends_at = client.with_timeout(_REQUEST_S), time.monotonic() + _SAVING_S
+    while True:
+        try:
+            return patient.send_request(admin.ACCEPT_WAL_LOSS, admin.WalLossAccepted, question)
+        except ErrorResponse as refusal:
+            if refusal.code != refusals.SAVING_COPY:
+                raise
+            if time.monotonic() >= ends_at:
+                raise Refused(f"{refusal}, so this WAL was not given up. Check that follower's log") from refusal
+            echo(f"Waiting: {refusal}.", err=True)
+        time.sleep(_POLL_S)
 
 
 def _report(
-    client: AdminClient, cluster: Cluster, accepted: Sequence[admin.WalLossAccepted], zone: str | None, *, as_json: bool
+    client: AdminClient,
+    cluster: Cluster,
+    accepted: Sequence[admin.WalLossAccepted],
+    zone: str | None,
+    *,
+    saved: int,
+    as_json: bool,
 ) -> None:
     """Print the lost offsets, the groups to reset and the next steps."""
     lost = [(answer.node_id, each) for answer in accepted for each in answer.lost]
@@ -172,10 +212,12 @@ def _report(
         found = _groups(client, cluster, limits)
         answers = [each.model_dump(mode="json") for each in accepted]
         about: dict[str, Any] = answers[0] if zone is None else {"zone": zone, "brokers": answers}
-        print_json(about | {"groups": found and found.as_json()})
+        print_json(about | {"partitions_saved": saved, "groups": found and found.as_json()})
         return
     whose = f"broker {_ids(accepted)}'s WAL" if len(accepted) == 1 else f"the WALs of brokers {_ids(accepted)}"
     echo(f"Accepted the loss of {whose}.")
+    if saved:
+        echo(f"Partitions that were saved from their copy, and lost nothing: {saved}.")
     console().print(_losses(lost))
     if unlisted:
         echo(f"and {unlisted} more, which the search for groups leaves out")

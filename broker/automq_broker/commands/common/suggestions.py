@@ -56,9 +56,4 @@ def _kafka_option_hint(name: str, context: click.Context, options: Mapping[str, 
     is_topic_command = context.parent is not None and context.parent.info_name == "topic"
     if name == "--topic" and ("topic" in options or (is_topic_command and options.keys() & {"name", "names"})):
         return f"The topic is an argument here: {path} TOPIC"
-    if name == "--replication-factor" and is_topic_command:
-        return (
-            "Brokers do not replicate, so omit --replication-factor. A topic survives the loss of a zone with "
-            "automq.durability=regional: see docs/concepts/durability.md"
-        )
     return None

@@ -80,6 +80,7 @@ def list_topics(cluster: Cluster, with_internal: bool, as_json: bool) -> None:
     epilog="""\b
 Examples:
   automq topic create orders
+  automq topic create payments --replication-factor 3 --config min.insync.replicas=2
   automq topic create orders --partitions 6 --config cleanup.policy=delete --if-not-exists
 """
 )
@@ -89,10 +90,23 @@ Examples:
     type=click.IntRange(1, PARTITIONS_MAX),
     help="Number of partitions. Default: the broker's num.partitions.",
 )
+@click.option(
+    "--replication-factor",
+    type=click.IntRange(1, 32767),
+    help="With 2 or more, a second broker also holds the newest records. Default: the broker's "
+    "default.replication.factor.",
+)
 @click.option("--config", "configs", multiple=True, metavar="KEY=VALUE", help="Set a topic config. Can be repeated.")
 @click.option("--if-not-exists", is_flag=True, help="Succeed if the topic already exists.")
 @cluster_options
-def create(cluster: Cluster, name: str, partitions: int | None, configs: tuple[str, ...], if_not_exists: bool) -> None:
+def create(
+    cluster: Cluster,
+    name: str,
+    partitions: int | None,
+    replication_factor: int | None,
+    configs: tuple[str, ...],
+    if_not_exists: bool,
+) -> None:
     """Create a topic."""
     wanted = pairs(configs, "--config")
     cluster = cluster.with_deadline()
@@ -100,7 +114,7 @@ def create(cluster: Cluster, name: str, partitions: int | None, configs: tuple[s
     from confluent_kafka import KafkaError  # noqa: PLC0415 - an optional extra
     from confluent_kafka.admin import NewTopic  # noqa: PLC0415
 
-    new = NewTopic(name, num_partitions=partitions or -1, replication_factor=-1, config=wanted)
+    new = NewTopic(name, num_partitions=partitions or -1, replication_factor=replication_factor or -1, config=wanted)
     with translating_errors(cluster):
         (made,) = admin.create_topics([new], request_timeout=cluster.timeout_s()).values()
         error = made.exception(cluster.timeout_s())
@@ -129,7 +143,7 @@ def create(cluster: Cluster, name: str, partitions: int | None, configs: tuple[s
 def describe(
     cluster: Cluster, names: tuple[str, ...], urls: tuple[str, ...], admin_ca_file: Path | None, as_json: bool
 ) -> None:
-    """Show a topic's offsets, durability and non-default configs.
+    """Show a topic's offsets, durability, copies and non-default configs.
 
     It also says if the topic has a hold after a restore, or is protected from deletion.
 
@@ -182,7 +196,7 @@ def _described(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
             raise
         low, high = _ends_of_served(cluster, admin, name, partitions)
     found = _configs(cluster, admin, name)
-    durability = durability_of(cluster, admin, _values(found), partitions.values())
+    durability = durability_of(cluster, admin, name, _values(found), partitions.values())
     return {
         "topic": name,
         "replication_factor": max((len(each.replicas) for each in metadata.partitions.values()), default=1),
@@ -303,7 +317,7 @@ def configs(
 
     Applies --set and --delete, then shows all configs.
 
-    A change of automq.durability moves the topic's partitions. The topic is regional only once the read-only
+    A change of automq.durability moves or reopens the topic's partitions. The topic is regional only once the read-only
     automq.durability.effective says so.
     """
     wanted = pairs(sets, "--set")

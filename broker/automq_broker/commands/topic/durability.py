@@ -14,20 +14,32 @@ _IN_BUCKET = re.compile(r"(-?\d+@)?(s3|(s3|az|gs)://.*)")
 
 
 def durability_of(
-    cluster: Cluster, admin: Any, configs: Mapping[str, str | None], leaders: Iterable[int]
+    cluster: Cluster, admin: Any, name: str, configs: Mapping[str, str | None], leaders: Iterable[int]
 ) -> TopicDurability | None:
     """Return the durability of a topic with these described configs and leaders, or None if it is unknown.
 
-    Brokers add it to the configs only where someone has chosen a durability. Elsewhere the leaders' WALs decide, which
-    only a user who may describe the cluster's configs can see.
+    Brokers add it to the configs only where someone has chosen a durability, and otherwise have a resource for it. With
+    older brokers the leaders' WALs decide, which only a user who may describe the cluster's configs can see.
     """
-    if (reported := durability_report.from_entries(configs)) is not None:
+    if (reported := durability_report.from_entries(configs) or _of_resource(cluster, admin, name)) is not None:
         return reported
     found = None
     for leader in sorted({each for each in leaders if each >= 0}):
         if (found := _of_broker(cluster, admin, leader)) is not Durability.REGIONAL:
             break
     return None if found is None else TopicDurability(wanted=found, effective=found, partitions_pending=0)
+
+
+def _of_resource(cluster: Cluster, admin: Any, name: str) -> TopicDurability | None:
+    from confluent_kafka import KafkaException  # noqa: PLC0415 - an optional extra
+    from confluent_kafka.admin import ConfigResource, ResourceType  # noqa: PLC0415
+
+    resource = ConfigResource(ResourceType.TOPIC, durability_report.PREFIX + name)
+    try:
+        (described,) = admin.describe_configs([resource], request_timeout=cluster.timeout_s()).values()
+        return durability_report.from_entries({key: entry.value for key, entry in described.result().items()})
+    except KafkaException:
+        return None
 
 
 def _of_broker(cluster: Cluster, admin: Any, node_id: int) -> Durability | None:

@@ -39,6 +39,9 @@ UNKNOWN_POINT: Final = "UnknownPoint"
 TOO_MANY_POINTS: Final = "TooManyPoints"
 """409: no restore point is taken, because the cluster has as many as it can have."""
 
+SAVING_COPY: Final = "SavingCopy"
+"""503: a WAL was not given up yet, because the broker's follower is still saving its copy. Repeat the request."""
+
 
 class Refusal(Answer):
     """Why one part of a request was rejected."""

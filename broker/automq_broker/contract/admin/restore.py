@@ -15,7 +15,8 @@ class RestoredFrom(Answer):
     restored_ms: int
     holds: tuple[str, ...] = Field(description="The holds that are not released yet: retention, links and tables.")
     partitions_unplaced: int = Field(
-        description="Number of partitions that wait for their first broker. A regional one needs a regional broker."
+        description="Number of partitions that wait for their first broker. A regional one needs a regional broker, "
+        "or two brokers in a cluster that makes copies."
     )
     lacks_regional_broker: bool = Field(default=False, description="Whether that is why some of them wait.")
 

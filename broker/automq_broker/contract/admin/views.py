@@ -235,6 +235,9 @@ class Partition(Answer):
     committed_end: int = Field(
         description="End offset of the records in the bucket. Newer records are in the owner's WAL."
     )
+    follower: int | None = Field(
+        default=None, description="The broker that holds a copy of those newer records. Null if none that serves does."
+    )
 
 
 class Partitions(Answer):

@@ -4,7 +4,8 @@ Checks:
 
 - Unknown topics and partitions: UNKNOWN_TOPIC_OR_PARTITION.
 - A replica list that is empty, has a duplicate or names an unregistered broker: INVALID_REPLICA_ASSIGNMENT.
-- A regional partition whose new leader has a zonal WAL: INVALID_REPLICA_ASSIGNMENT.
+- A regional partition whose new leader has a zonal WAL, unless second copies replace the regional brokers:
+  INVALID_REPLICA_ASSIGNMENT.
 - A different number of replicas when the request forbids that (v1): INVALID_REPLICATION_FACTOR.
 - A cancellation (null list) for a partition that is not moving: NO_REASSIGNMENT_IN_PROGRESS.
 

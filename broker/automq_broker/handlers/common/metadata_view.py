@@ -1,6 +1,6 @@
 """The cluster metadata as a client sees it: the live brokers on its listener, and the partitions with their leaders.
 
-A partition has one copy of its data, which only its leader serves (`engine.partitions.leadership`). The leader is
+Only a partition's leader serves its data (`engine.partitions.leadership`), and a follower never does. The leader is
 therefore listed once for each replica of the replication factor, and all replicas are in sync, so that tools count as
 many replicas as they requested. Only `read_replicas` adds other brokers. A partition without a leader, because it is
 new or its broker is dead, has LEADER_NOT_AVAILABLE, and clients retry.

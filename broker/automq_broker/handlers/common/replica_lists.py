@@ -1,8 +1,8 @@
-"""Builds the partition replica lists that Kafka's admin tools expect, although each partition has only one copy.
+"""Builds the partition replica lists that Kafka's admin tools expect, although only its leader serves a partition.
 
 The tools can also set these lists (docs/decisions/0004-a-second-copy-until-the-upload.md).
 
-A partition has one copy, which its leader serves. But `kafka-reassign-partitions` refuses a list that names a broker twice,
+A list does not choose the follower. But `kafka-reassign-partitions` refuses a list that names a broker twice,
 and its `--verify` compares the list with the one that was requested. So requested lists are stored, and
 DescribeTopicPartitions names distinct brokers. Only the first broker of a list has any effect.
 """

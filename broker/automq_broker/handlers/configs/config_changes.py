@@ -176,7 +176,8 @@ def _without_read_only_entries(change: Change, context: RequestContext) -> Chang
 
 def _warn_if_now_zonal(topic: str, context: RequestContext) -> None:
     """Log that a topic has lost its guarantee."""
-    if durability.Policy(context.services.metadata.state).wanted(topic) is Durability.ZONAL:
+    policy = durability.Policy(context.services.metadata.state)
+    if policy.wanted(topic) is Durability.ZONAL and not (policy.copies_across_zones and policy.asks_for_copy(topic)):
         log.warning(
             "topic %s no longer survives the loss of a zone: %s at %s removed its config %s=regional",
             topic, context.principal, context.client_host, TOPIC_CONFIG,

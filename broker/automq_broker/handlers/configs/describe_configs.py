@@ -7,16 +7,17 @@ The response has every known key with its default, source and type, and on reque
 Sensitive values are null. There is one logger, `root`, which has the broker's log level. A group can have configs
 without existing. A client metrics subscription consists only of its configs.
 
-Unlike in Kafka, a topic also has `automq.durability` and the read-only `automq.durability.effective` and
-`automq.durability.partitions.pending`, if a durability was chosen or the request names them. A restored topic has the
-read-only `automq.retention.hold`. The topic resource `trash:`, alone in a request, lists the trash,
-`hold:NAME` says what the release of a hold would delete, and `gaps:NAME` up to where compaction has removed records.
+Unlike in Kafka, a topic also has `automq.durability` and the read-only `automq.durability.effective`,
+`automq.durability.copies`, `automq.durability.followers` and `automq.durability.partitions.pending`, if a durability
+was chosen or the request names them. A restored topic has the read-only `automq.retention.hold`. The topic resource
+`trash:`, alone in a request, lists the trash, `durability:NAME` has a topic's durability entries, `hold:NAME` says what
+the release of a hold would delete, and `gaps:NAME` up to where compaction has removed records.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
 from functools import cached_property
 
-from automq_broker.contract import tables
+from automq_broker.contract import durability_report, tables
 from automq_broker.contract.config_rows import ConfigRow, ConfigSource, ConfigType
 from automq_broker.contract.hold_resource import PREFIX as HOLD_PREFIX
 from automq_broker.contract.restore import CLUSTER_HOLD_ENTRY, RELEASE_COMMAND, Hold
@@ -24,7 +25,7 @@ from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.contract.trash_resource import PREFIX as TRASH_PREFIX
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, group_named, topic_named
 from automq_broker.handlers.common.config_entries import group_rows, topic_config_names, topic_row, topic_rows
-from automq_broker.handlers.configs import gaps_resource, hold_resource, trash_resource
+from automq_broker.handlers.configs import durability_entries, gaps_resource, hold_resource, trash_resource
 from automq_broker.handlers.configs.durability_entries import DurabilityEntries, durability_row
 from automq_broker.handlers.configs.trash_resource import is_only_for
 from automq_broker.handlers.context import RequestContext
@@ -81,6 +82,8 @@ def handle(
         return _describe_special(hold_resource.entries, request, context)
     if is_only_for(tables.GAPS_PREFIX, request):
         return _describe_special(gaps_resource.entries, request, context)
+    if is_only_for(durability_report.PREFIX, request):
+        return _describe_special(durability_entries.entries, request, context)
     return _describe(request, context)
 
 

@@ -9,22 +9,32 @@ from collections.abc import Collection
 from dataclasses import replace
 from functools import cached_property
 
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.contract import durability_report
 from automq_broker.contract.config_rows import ConfigRow, ConfigType
 from automq_broker.contract.durability import DEFAULT_CONFIG, INTERNAL_CONFIG, TOPIC_CONFIG, Durability, WalKind
-from automq_broker.contract.durability_report import EFFECTIVE_ENTRY, PENDING_ENTRY
+from automq_broker.contract.durability_report import COPIES_ENTRY, EFFECTIVE_ENTRY, FOLLOWERS_ENTRY, PENDING_ENTRY
+from automq_broker.handlers.authorization import Operation, check_topic
 from automq_broker.handlers.configs.trash_resource import read_only_row
+from automq_broker.handlers.context import RequestContext
+from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.configs.topic import DURABILITY
 from automq_broker.metadata.durability import Policy, wal_of
 from automq_broker.metadata.queries import durability_status
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.metadata.state import State
+from automq_broker.wire.codes import ErrorCode
 
 _DOCS = {
     TOPIC_CONFIG: DURABILITY.doc,
-    EFFECTIVE_ENTRY: "The durability that the topic has now. It is regional once no partition is open on a zonal WAL.",
-    PENDING_ENTRY: "The number of partitions on brokers with the other durability.",
+    EFFECTIVE_ENTRY: (
+        "The durability that the topic has now. It is regional if each partition is on a regional WAL, or is copied to "
+        "a follower in another zone."
+    ),
+    PENDING_ENTRY: "The number of partitions that must still move to another broker, or be reopened with a follower.",
+    COPIES_ENTRY: "The number of copies that a newly acknowledged record has: 1 or 2. A regional WAL counts as 2.",
+    FOLLOWERS_ENTRY: "The followers of a copied topic's least protected leaders, as LEADER@ZONE>FOLLOWER@ZONE.",
 }
 _COST = 20
 
@@ -52,10 +62,22 @@ class DurabilityEntries:
             return ()
         values = durability_report.to_entries((yield from durability_status.of_topic(self._state, topic, self._policy)))
         yield _COST
-        return tuple((name, values[name]) for name in names if not (is_set and name == TOPIC_CONFIG))
+        # SAFETY: a tool that wrote back the default `zonal` would turn off the copy of a replicated topic.
+        is_risky = not named and values[TOPIC_CONFIG] == Durability.ZONAL and self._policy.asks_for_copy(topic)
+        return tuple((name, values[name]) for name in names if not ((is_set or is_risky) and name == TOPIC_CONFIG))
+
+
+async def entries(resource_name: str, context: RequestContext) -> list[ConfigRow]:
+    """Return all entries for the resource `durability:NAME`. Raises ClientFault."""
+    name, state = resource_name.removeprefix(durability_report.PREFIX), context.services.metadata.state
+    check_topic(Operation.DESCRIBE_CONFIGS, name, context)
+    if name not in state.topic_ids:
+        raise ClientFault(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name[:249]}' does not exist.")
+    found = await run_sliced(durability_status.of_topic(state, name), Priority.URGENT)
+    return [durability_row(*each) for each in durability_report.to_entries(found).items()]
 
 
 def durability_row(name: str, value: str) -> ConfigRow:
     """Return one of the entries."""
-    kind = ConfigType.INT if name == PENDING_ENTRY else ConfigType.STRING
+    kind = ConfigType.INT if name in (PENDING_ENTRY, COPIES_ENTRY) else ConfigType.STRING
     return replace(read_only_row(name, value, _DOCS[name]), type=kind, is_read_only=name != TOPIC_CONFIG)

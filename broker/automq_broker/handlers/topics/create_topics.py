@@ -14,8 +14,8 @@ Differences from Kafka:
 - The metadata commit gets one second even with a timeout of 0, where Kafka returns REQUEST_TIMED_OUT. This also applies
   to the other admin requests.
 - Any replication factor of at least 1 (or -1) is accepted and reported as requested, whatever the number of brokers.
-  The single copy is durable in the WAL and the bucket, and test suites and applications commonly request 3.
-  The broker logs a warning for the first topic of a request that has a factor above 1 and is zonal.
+  Any factor above 1 gives the newest records one more copy, on a follower. The broker logs a warning for the first
+  topic of a request that has such a factor and gets no copy.
 """
 
 import asyncio
@@ -53,6 +53,7 @@ from automq_broker.metadata.internal_topics import (
     TRANSACTIONS_TOPIC,
     with_internal_configs,
 )
+from automq_broker.metadata.rows import REPLICAS_MAX
 from automq_broker.security.quotas import CREATE_TOPICS, STRICT_SINCE
 from automq_broker.wire.apis.k19_create_topics import (
     CreatableTopic,
@@ -70,11 +71,6 @@ _DEFAULT = -1
 _IGNORED_CONFIGS = READ_ONLY_ENTRIES | {HOLD_CONFIG, CLUSTER_HOLD_ENTRY, *tables.READ_ONLY_ENTRIES}
 """The read-only entries of DescribeConfigs, which a tool that clones a topic sends back."""
 
-_REPLICAS_MAX = 32
-"""The highest replication factor that is reported. A higher one is accepted and reported as this value.
-
-Every response about a topic lists each replica of each partition.
-"""
 
 _TOPIC_COST, _CONFIGS_COST = 10, 300
 
@@ -256,7 +252,7 @@ def _checked_replication(topic: CreatableTopic, context: RequestContext) -> int:
         requested = default_replicas(topic.name, context)
     elif requested <= 0:
         raise ClientFault(ErrorCode.INVALID_REPLICATION_FACTOR, "Replication factor must be larger than 0.")
-    return min(requested, _REPLICAS_MAX)
+    return min(requested, REPLICAS_MAX)
 
 
 def default_replicas(name: str, context: RequestContext) -> int:

@@ -1,7 +1,7 @@
 """Gives a promoted topic the guarantees of its source: durability, deletion protection, validation and retention hold.
 
-A copy does not get them while it follows, because it could then wait for a regional broker, or could not be copied again.
-The exception is the hold, without which the log cleaner would compact the copy.
+A copy does not get them while it follows, because it could then wait for a broker that may lead it, or could not be
+copied again. The exception is the hold, without which the log cleaner would compact the copy.
 
 1. Each synchronisation of configs records the source's guarantees (`record`), so a failover needs no source.
 2. Just before a topic is promoted, `give` sets them. A config that a user has set on the copy stays as it is.

@@ -1,10 +1,14 @@
-"""Keeps a link's topics in step with the source: new topics, added partitions, configs, and topics that are gone."""
+"""Keeps a link's topics in step with the source: new topics, added partitions, configs, and topics that are gone.
+
+A copy also has its source's replication factor, which decides whether its newest records get a second copy here.
+"""
 
 import logging
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from automq_broker.concurrency.many_tasks import run_each
 from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.link.control import guarantees
@@ -17,7 +21,7 @@ from automq_broker.metadata.commands import CreatePartitions, SetConfigs
 from automq_broker.metadata.configs.topic import is_local_config
 from automq_broker.metadata.control.topics import PARTITIONS_MAX
 from automq_broker.metadata.links import Link, LinkTopics, NewLinkedTopic, TopicState
-from automq_broker.metadata.rows import ResourceType, is_hidden_config
+from automq_broker.metadata.rows import REPLICAS_MAX, REPLICATION_CONFIG, ResourceType, is_hidden_config
 
 log = logging.getLogger("automq.link")
 
@@ -60,6 +64,7 @@ class TopicSync:
         source = await context.leaders.source_of(link).metadata()
         await self._fail_mismatched(link, known, source)
         troubles = await self._add_partitions(known, source)
+        await self._follow_factors(known, source)
         for chunk in _chunks(discover(context.metadata.state, link, source).new):
             troubles += await self._link(link, chunk)
         due = [each.name for each in known if each.name > self._configs_after][:TOPICS_PER_STEP]
@@ -106,6 +111,29 @@ class TopicSync:
                     refusals.append(f"{each.name} cannot grow ({fault})")
         return refusals
 
+    async def _follow_factors(self, known: Sequence[Linked], source: SourceMetadata) -> None:
+        """Give each copy the replication factor that its source has now."""
+        changes = [
+            SetConfigs(
+                resource_type=ResourceType.TOPIC,
+                resource_name=each.name,
+                upserts={REPLICATION_CONFIG: str(_factor(topic))},
+                deletes=(),
+            )
+            for each in known
+            if (topic := source.topics.get(each.name)) is not None
+            and topic.replication_factor
+            and _factor(topic) != each.topic.replication_factor
+            and not mismatch(each, topic)
+        ]
+        await run_each(map(self._change_factor, changes[:TOPICS_PER_STEP]), Priority.URGENT)
+
+    async def _change_factor(self, change: SetConfigs) -> None:
+        try:
+            await self._context.metadata.submit(change)
+        except ClientFault as fault:  # one topic must not hold back the others
+            log.warning("replication factor not changed", extra={"topic": change.resource_name, "error": str(fault)})
+
     async def _link(self, link: Link, topics: Sequence[SourceTopic]) -> list[str]:
         """Create or adopt topics, and say why each refused one was refused.
 
@@ -127,6 +155,7 @@ class TopicSync:
                     partitions=len(topic.partitions),
                     source_topic_id=UUID(bytes=topic.topic_id),
                     configs=configs[topic.name].values,
+                    replication_factor=_factor(topic),
                     state=TopicState.FOLLOWING if local is None else TopicState.DEMOTING,
                 )
             )
@@ -145,6 +174,10 @@ class TopicSync:
                     refusals.append(f"{each.name} cannot be created ({fault})")
         await _record_guarantees(context, link, configs)
         return refusals
+
+
+def _factor(topic: SourceTopic) -> int:
+    return min(max(topic.replication_factor, 1), REPLICAS_MAX)
 
 
 async def link_topics(context: Context, link: Link, topics: Sequence[NewLinkedTopic]) -> None:

@@ -151,7 +151,8 @@ _ROWS: Final[tuple[_Row, ...]] = (
     ),
     (
         "min.insync.replicas", _T.INT, 1, in_range(1, INT_MAX), "min.insync.replicas",
-        "No effect: one durable log replaces the replicas, so acks=all never waits for other brokers.",
+        "With 2 or more, a follower holds a second copy of the newest records, unless the topic or the cluster's default "
+        "is set to zonal. With at least three brokers, acks=all then gets NOT_ENOUGH_REPLICAS instead of a single copy.",
     ),
     ("preallocate", _T.BOOLEAN, "false", _BOOLEAN, "log.preallocate", _NO_SEGMENTS),
     ("remote.copy.lag.bytes", _T.LONG, -1, in_range(-1, LONG_MAX), "log.remote.copy.lag.bytes", _NO_TIERS),
@@ -201,7 +202,11 @@ DURABILITY: Final = TopicConfig(
     default=durability.Durability.ZONAL.value,
     check=_DURABILITIES[0],
     allowed=_DURABILITIES[1],
-    doc="regional keeps the partitions on brokers whose WAL survives the loss of a zone. A change moves them.",
+    doc=(
+        "regional survives the loss of a zone: the partitions are on brokers with a regional WAL if there are any, and "
+        "otherwise copied to a follower in another zone. Setting zonal turns off the copy, whatever the replication "
+        "factor. A change moves or reopens the partitions."
+    ),
     synonym=durability.DEFAULT_CONFIG,
 )
 """Kafka does not have this config, so it is described only where it is set."""

@@ -115,6 +115,7 @@ def link_topics(state: StateTables, command: LinkTopics) -> Decision[None]:
             name=new.name,
             topic_id=new.topic_id,
             partitions=new.partitions,
+            replication_factor=new.replication_factor,
             configs=new.configs,
             created_ms=command.now_ms,
         )

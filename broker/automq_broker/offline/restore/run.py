@@ -13,7 +13,7 @@ from automq_broker.controller.config import ControllerConfig
 from automq_broker.controller.log.head_store import HeadConflict, HeadStore
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.kernel.ids import BrokerEpoch, ObjectId
-from automq_broker.metadata import json_rows, links, points, restored
+from automq_broker.metadata import features, json_rows, links, points, restored
 from automq_broker.metadata.durability import Policy
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.keyspaces import RestoreOrigin
@@ -69,6 +69,8 @@ class RestoreResult:
     origin: RestoreOrigin
     topics: int
     regional_topics: int
+    has_copies: bool
+    """Whether the restored feature levels allow second copies."""
     objects: int
     size_bytes: int
     is_repeat: bool
@@ -332,6 +334,7 @@ def _result(state: State, origin: RestoreOrigin, *, is_repeat: bool) -> RestoreR
         origin=origin,
         topics=sum(not state.stored_topics[each].is_internal for each in state.topic_ids.values()),
         regional_topics=sum(policy.wanted(name) is Durability.REGIONAL for name in state.topic_ids),
+        has_copies=features.has_copies(state),
         objects=len(state.objects),
         size_bytes=sum(row.size for row in state.objects.values()),
         is_repeat=is_repeat,

@@ -107,7 +107,7 @@ _REASONS: tuple[tuple[str, str], ...] = (
         "log.* alter.log.dirs.* num.recovery.* offsets.topic.segment.bytes transaction.state.log.segment.bytes",
     ),
     (
-        "nothing is replicated between brokers: the bucket holds the copies",
+        "there are no replica fetchers: a leader sends second copies to one follower, also for internal topics",
         "replica.* replication.* leader.replication.* follower.replication.* num.replica* unclean.* "
         "offsets.topic.replication.factor transaction.state.log.replication.factor transaction.state.log.min.isr "
         "share.coordinator.state.topic.replication.factor share.coordinator.state.topic.min.isr",

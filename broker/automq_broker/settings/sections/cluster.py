@@ -71,8 +71,9 @@ class ClusterSettings(Group):
         "automq.takeover.enable",
         True,
         meaning=(
-            "Whether the controller has a surviving broker take over a fenced broker whose WAL is in a bucket. If "
-            "false, that is left to the operator or to `automq adopt`."
+            "Whether the controller has a surviving broker take over a fenced broker whose WAL is in a bucket, and "
+            "has a follower take over a fenced broker's copied partitions. If false, that is left to the operator, "
+            "`automq adopt` or `automq cluster accept-wal-loss`."
         ),
         why="The partitions of a failed broker would otherwise stay offline until someone acts.",
     )

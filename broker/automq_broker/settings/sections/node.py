@@ -32,14 +32,18 @@ class NodeSettings(Group):
         "broker.rack",
         None,
         meaning=(
-            "The zone in which this broker runs. Consumers with the same client.rack are preferred for its partitions."
+            "The zone in which this broker runs. Consumers with the same client.rack are preferred for its partitions, "
+            "and brokers of other zones as its follower."
         ),
         why="If unset, the broker advertises no zone.",
     )
     data_dir: str = text(
         "automq.data.dir",
         "data",
-        meaning="Directory for the bucket and the WAL, unless s3.data.buckets and s3.wal.path are set.",
+        meaning=(
+            "Directory for the bucket and the WAL, unless s3.data.buckets and s3.wal.path are set. A follower also "
+            "keeps up to 4.5 GiB of encrypted temporary files there, while its leaders cannot upload."
+        ),
         why="The default is ./data, so that the broker starts without any configuration.",
     )
     admin_listener: str = text(

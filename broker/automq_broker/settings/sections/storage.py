@@ -202,7 +202,7 @@ class WalSettings(Group):
         choices=("zonal", "regional"),
         meaning=(
             "regional declares that the WAL's disk is replicated across zones before a write completes, so the "
-            "broker may lead regional topics. Give all brokers with disks the same value, after all run this "
+            "broker leads regional topics without a follower. Give all brokers with disks the same value, after all run this "
             "release. A WAL in a bucket is always regional."
         ),
         why="A broker cannot see how its disk is replicated.",
@@ -219,7 +219,8 @@ class CacheSettings(Group):
         unit="bytes",
         meaning=(
             "Size of the cache for the newest records of all partitions. It also sets the size of uploads (see "
-            "s3.wal.upload.threshold), and the number of batches that may wait for upload: one per 40 bytes."
+            "s3.wal.upload.threshold), and the number of batches that may wait for upload: one per 40 bytes. The "
+            "copies that the broker holds as a follower use up to half of it."
         ),
         why="The default of 128 MiB suits development. 512 MiB is a good size for a pod.",
     )

@@ -38,8 +38,9 @@ class TopicSettings(Group):
         1,
         low=1,
         meaning=(
-            "Replication factor of a topic that is created without one. It is only reported to clients: records "
-            "are stored once, on storage that is durable by itself."
+            "Replication factor of a topic that is created without one. With 2 or more, a follower holds a second "
+            "copy of the topic's newest records, unless the topic or automq.default.durability says zonal. A higher "
+            "factor makes no more copies."
         ),
         why="The default is the same as in Kafka.",
     )
@@ -232,7 +233,11 @@ class TopicSettings(Group):
         1,
         low=1,
         update=_CLUSTER,
-        meaning="Accepted and reported for compatibility. An acknowledged record is durable regardless of this value.",
+        meaning=(
+            "With 2 or more, and at least three brokers, a write with acks=all to a copied topic gets "
+            "NOT_ENOUGH_REPLICAS instead of a single copy. Set at run time for the whole cluster, it also makes topics "
+            "with a replication factor of 1 copied. A value in a broker's file does not."
+        ),
         why="The default is the same as in Kafka.",
     )
     default_durability: Literal["zonal", "regional"] | None = text(
@@ -240,8 +245,14 @@ class TopicSettings(Group):
         None,
         choices=("zonal", "regional"),
         update=_CLUSTER,
-        meaning=("The durability of topics that do not set automq.durability. It can be set only at run time."),
-        why="If unset, it is regional in a cluster whose first topics were on regional brokers alone, else zonal.",
+        meaning=(
+            "The durability of topics that do not set automq.durability. Setting it to zonal turns off their second "
+            "copies, whatever their replication factor. It can be set only at run time."
+        ),
+        why=(
+            "If unset, it is regional in a cluster whose first topics were on regional brokers alone. Otherwise it is "
+            "zonal, but a topic whose replication factor or min.insync.replicas is 2 or more is copied."
+        ),
     )
     internal_durability: Literal["zonal", "regional"] | None = text(
         INTERNAL_CONFIG,
@@ -249,11 +260,12 @@ class TopicSettings(Group):
         choices=("zonal", "regional"),
         update=_CLUSTER,
         meaning=(
-            "The durability of internal topics that do not set automq.durability. It can be set only at run time."
+            "The durability of internal topics that do not set automq.durability. Setting it to zonal turns off their "
+            "second copies. It can be set only at run time."
         ),
         why=(
-            "If unset, offsets and transaction state are regional while there are regional brokers, and share "
-            "state follows automq.default.durability."
+            "If unset, internal topics on zonal brokers are copied. Offsets and transaction state are regional while "
+            "there are regional brokers, and share state follows automq.default.durability."
         ),
     )
     producer_id_expiration_ms: int = integer(

@@ -66,6 +66,17 @@ def test_new_topics_partitions_and_configs_follow():
     run(scenario)
 
 
+def test_a_copy_has_the_replication_factor_of_its_source():
+    async def scenario(world):
+        world.source.topics["t"].replication_factor = 3
+        await world.create()
+        assert world.state.topic("t").replication_factor == 3
+        world.source.topics["t"].replication_factor = 1
+        await world.until(lambda: world.state.topic("t").replication_factor == 1)
+
+    run(scenario)
+
+
 def test_table_configs_are_neither_copied_nor_removed():
     async def scenario(world):
         enable, namespace = "automq.table.topic.enable", "automq.table.topic.namespace"
