@@ -11,6 +11,7 @@ from typing import Final
 from automq_broker.concurrency.backoff import Backoff
 from automq_broker.contract import admin
 from automq_broker.contract.admin import topic_policies as api
+from automq_broker.contract.durability import MIN_INSYNC_CONFIG
 from automq_broker.handlers.common.config_entries import static_default
 from automq_broker.handlers.context import BrokerConfigs
 from automq_broker.kernel.errors import ClientFault, NotMine, Refused, Retry
@@ -149,18 +150,22 @@ def _limits(wanted: api.WantedTopicPolicy) -> TopicLimits:
 
 
 async def refresh_static_defaults(metadata: Metadata, configs: BrokerConfigs) -> None:
-    """Store the static retention settings of a broker that has started, if the cluster has policies."""
-    backoff = Backoff(1.0, 30.0)
-    while topic_policies.all_policies(metadata.state):
+    """Store the static settings of a broker that has started, as far as the controller needs them."""
+    backoff, min_insync = Backoff(1.0, 30.0), static_default(MIN_INSYNC_CONFIG, configs)
+    while True:
         try:
-            return await _store_static_defaults(metadata, configs)
+            if min_insync != (STATIC_TOPIC_DEFAULTS.get(metadata.state, MIN_INSYNC_CONFIG) or "1"):
+                await metadata.submit(STATIC_TOPIC_DEFAULTS.command({MIN_INSYNC_CONFIG: min_insync}))
+            if topic_policies.all_policies(metadata.state):
+                await _store_static_defaults(metadata, configs)
         except (Retry, NotMine):
             await backoff.wait()
-    return None
+        else:
+            return
 
 
 async def _store_static_defaults(metadata: Metadata, configs: BrokerConfigs) -> None:
     """Store this broker's static retention settings, from which the controller knows what a topic would inherit."""
     defaults = {name: static_default(name, configs) for name in topic_policies.LIMITED_CONFIGS}
-    if defaults != STATIC_TOPIC_DEFAULTS.read(metadata.state):
+    if not defaults.items() <= STATIC_TOPIC_DEFAULTS.read(metadata.state).items():
         await metadata.submit(STATIC_TOPIC_DEFAULTS.command(defaults))

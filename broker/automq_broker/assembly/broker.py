@@ -96,6 +96,8 @@ _FLUSH_REPORT_INTERVAL_S = 1.0
 _WAL_DELETION_POLL_S = 0.5
 _HAND_OVER_SHARE = 0.5
 """The share of the shutdown timeout for moving partitions away. The rest is for closing those that no broker took."""
+_COPIES_SHARE = 0.75
+"""The share of the time that is left after the clients, within which this broker may still take over a silent leader."""
 _CLIENTS_SHARE = 0.5
 """The maximum share of the remaining time for clients.
 
@@ -361,7 +363,9 @@ class Broker:
         self._groups.close()
         self._transactions.coordinators.close()
         if self._running is not None:
-            await engine_start.stop(self._running, keeps_partitions=not are_given)
+            copies_s = (ends_at - self._clock.monotonic()) * _COPIES_SHARE if are_given else 0.0
+            wait_until = asyncio.get_running_loop().time() + copies_s
+            await engine_start.stop(self._running, keeps_partitions=not are_given, wait_until=wait_until)
         await self.abandon()
 
     async def cut_off(self, failure: BaseException) -> None:

@@ -100,11 +100,14 @@ def best_protection(state: StateTables, leader: NodeRow) -> Protection:
 def objection(state: StateTables, leader: NodeRow, follower: NodeRow | None) -> str:
     """Return why a leader must not settle for this follower now, or "".
 
-    SAFETY: without the second rule, a controller in a zone that is cut off would pull both copies into that zone.
+    SAFETY: without the last rule, a controller in a zone that is cut off would pull both copies into that zone.
     """
     offered = protection(leader, follower)
     if offered < best_protection(state, leader):
         return "a better follower serves"
+    pairing = pairing_of(state, leader)
+    if pairing is not None and offered > protection(leader, state.nodes.get(NodeId(pairing.follower_id))):
+        return ""
     members = [node for node in state.nodes.values() if node.is_member]
     is_minority = 2 * sum(node.status is NodeStatus.ACTIVE for node in members) < len(members)
     if is_minority and any(protection(leader, node) > offered for node in members if node.node_id != leader.node_id):

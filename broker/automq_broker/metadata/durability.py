@@ -24,7 +24,7 @@ from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata import features, schemas_topic
 from automq_broker.metadata.commands import RegisterNode, SetConfigs
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, SHARE_STATE_TOPIC
-from automq_broker.metadata.keyspaces import DURABILITY, RegisteredWal
+from automq_broker.metadata.keyspaces import DURABILITY, STATIC_TOPIC_DEFAULTS, RegisteredWal
 from automq_broker.metadata.records import (
     ConfigsChanged,
     NodeForgotten,
@@ -155,7 +155,10 @@ class Policy:
             return configured is Durability.REGIONAL
         own, defaults = self._state.configs(ResourceType.TOPIC, topic), self._state.configs(ResourceType.BROKER, "")
         factor = replication_factor or _number(own.get(REPLICATION_CONFIG))
-        min_insync = _number(own.get(MIN_INSYNC_CONFIG) or defaults.get(MIN_INSYNC_CONFIG))
+        static = STATIC_TOPIC_DEFAULTS.read(self._state)
+        min_insync = _number(
+            own.get(MIN_INSYNC_CONFIG) or defaults.get(MIN_INSYNC_CONFIG) or static.get(MIN_INSYNC_CONFIG)
+        )
         return factor > 1 or min_insync > 1 or self.default is Durability.REGIONAL
 
     def is_copied(self, node_id: int, topic: str) -> bool:
@@ -180,7 +183,7 @@ class Policy:
 
     def _copies_suffice(self) -> bool:
         """Whether regional partitions may be on zonal brokers. They leave a drained pool only for a copy in another zone."""
-        if not self.makes_copies:
+        if not features.has_copies(self._state):
             return False
         return not self.has_brokers(Durability.REGIONAL) or (self.copies_across_zones and not self.has_regional_pool())
 

@@ -209,8 +209,8 @@ TOPIC_POLICIES: Final = _declare("topic-policies", key=_POLICY_KEY, value=json_o
 """The limits of each topic policy, by prefix and owner. See `topic_policies`."""
 
 STATIC_TOPIC_DEFAULTS: Final = _declare("static-topic-defaults", key=TEXT, value=TEXT)
-"""The brokers' static defaults of the topic configs that policies limit. In a cluster with policies, a starting broker
-stores its own."""
+"""The brokers' static defaults of the topic configs that the controller needs. A starting broker stores its own: those that
+policies limit if the cluster has policies, and `min.insync.replicas` if it differs."""
 
 MANAGED_CONFIGS: Final = _declare("managed-configs", key=TEXT, value=NOTHING)
 """The names of the cluster-wide dynamic configs that the operator has set. They outlive its custom resource."""

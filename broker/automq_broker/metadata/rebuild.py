@@ -10,7 +10,7 @@ from typing import Final
 from uuid import UUID
 
 from automq_broker.kernel.ids import StreamId
-from automq_broker.metadata.keyspaces import PAIRINGS, TAKEN_STREAMS
+from automq_broker.metadata.keyspaces import PAIRINGS
 from automq_broker.metadata.records import digest, object_added
 from automq_broker.metadata.rows import (
     NO_NODE,
@@ -74,7 +74,7 @@ def _keep(state: State, older: State) -> None:
     for name in set(TABLES) - _REBUILT:
         getattr(state, name).update(getattr(older, name))
     for (kind, name), values in older.config_rows.items():
-        if kind != ResourceType.TOPIC and (kind, name) not in _OF_PROCESSES:
+        if kind != ResourceType.TOPIC and (kind, name) != PAIRINGS.resource:  # no process of a pairing is left
             state.config_rows[kind, name] = dict(values)
 
 
@@ -127,9 +127,6 @@ def _entry(row: ObjectRow, live_ranges: int) -> bytes:
         )
     )
 
-
-_OF_PROCESSES: Final = frozenset({PAIRINGS.resource, TAKEN_STREAMS.resource})
-"""The keyspaces that name broker epochs, which mean nothing without the nodes."""
 
 _REBUILT: Final = frozenset({
     "nodes", "forgotten", "stored_topics", "topic_ids", "collisions", "streams", "object_entries", "deleting_entries",

@@ -217,7 +217,8 @@ def _by_partition(slices: Iterable[_Slice]) -> list[list[_Slice]]:
 
 
 def _rebuild_stream(slices: Sequence[_Slice]) -> RescuedStream:
-    last = max(slices, key=lambda one: (one.piece.stream_epoch, one.object_id))
+    # The end comes before the id, because a follower may have uploaded earlier records and never committed them.
+    last = max(slices, key=lambda one: (one.piece.stream_epoch, one.piece.entries[-1].last_offset, one.object_id))
     newest = last.piece
     ranges = _ranges_of(_fullest_chain(_without_outdated(slices)))
     return RescuedStream(

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from automq_broker.kernel.ids import NodeId, ObjectId, Offset, StreamId
+from automq_broker.metadata import copies
 from automq_broker.metadata.queries.epoch_history import Tail, judge_tail
 from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import Stream
@@ -30,7 +31,7 @@ def choose_tails(
         if name := displaced_names.get((tail.stream_id, tail.node_id)):
             offsets = range(tail.first_offset, tail.end_offset)
             losses.append(_loss(name, offsets, tail.node_id, "another partition has its stream id"))
-        else:
+        elif not _was_taken(tail, older):
             by_stream[tail.stream_id].append(tail)
     found = {stream.stream_id: stream for stream in rescued.streams}
     writers = {index.header.object_id: index.header.node_id for index in rescued.objects}
@@ -45,6 +46,14 @@ def choose_tails(
             reason = "other records were given such offsets too"
         losses += [_loss(" or ".join(names), offsets, node_id, reason) for node_id, offsets in lost if offsets]
     return chosen, losses
+
+
+def _was_taken(tail: WalTail, older: State | None) -> bool:
+    """Whether a follower ended the tail's leader epoch. What it did not upload was never acknowledged."""
+    stream = None if older is None else older.streams.get(tail.stream_id)
+    if older is None or stream is None or not copies.is_taken(older, tail.node_id, tail.stream_id):
+        return False
+    return tail.stream_epoch <= stream.epoch  # otherwise the node has led the stream again since these metadata
 
 
 def _loss(name: str, offsets: range, node_id: NodeId, reason: str) -> str:

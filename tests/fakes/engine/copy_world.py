@@ -188,7 +188,7 @@ class CopyWorld(ClusterWorld):
 
     async def stop(self, node_id: int) -> None:
         """Stop a broker gracefully."""
-        await startup.stop(self.brokers[node_id].running)
+        await startup.stop(self.brokers[node_id].running, wait_until=asyncio.get_running_loop().time() + 11)
         await self.brokers[node_id].member.node.stop()
         await self.crash(node_id)
 
@@ -196,6 +196,18 @@ class CopyWorld(ClusterWorld):
         """Drop everything between this broker and the others, by default all."""
         ends = [each.member.endpoint for each in others or self.brokers.values() if each is not broker]
         self.network.isolate(broker.member.endpoint, ends)
+
+    async def pause(self, broker: Broker, seconds: float) -> None:
+        """Hold back the requests to this broker. Unlike a cut, this drops none."""
+        serve, resumed = self.network.handlers[broker.member.endpoint], asyncio.Event()
+
+        async def serve_later(request: Any) -> Any:
+            await resumed.wait()
+            return await serve(request)
+
+        self.network.handlers[broker.member.endpoint] = serve_later
+        await asyncio.sleep(seconds)
+        resumed.set()
 
     def heal(self) -> None:
         self.network.cut.clear()

@@ -1,15 +1,18 @@
 """Tests the controller's rules for second copies against late, repeated and stale commands."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
 from automq_broker.kernel.errors import ClientFault, Fenced, NotMine, Retry
 from automq_broker.metadata import commands, copies, features
 from automq_broker.metadata.copies import ClearTakenStreams, CloseFromCopy, SetFollower
-from automq_broker.metadata.keyspaces import FEATURE_LEVELS
+from automq_broker.metadata.keyspaces import FEATURE_LEVELS, STATIC_TOPIC_DEFAULTS
 from automq_broker.metadata.rows import NodeStatus, ResourceType
 from automq_broker.metadata.serde.snapshots import decode_snapshot, encode_snapshot
+from automq_broker.offline.diverged_histories import choose_tails
+from automq_broker.offline.rebuild_plan import WalTail
 from fakes.metadata.meta_world import CLUSTER_ID, MetaWorld
 
 LEADER, FOLLOWER, OTHER = 0, 1, 2
@@ -167,6 +170,26 @@ def test_nothing_is_copied_on_one_broker_or_below_the_feature_level():
         world.topic("t", replication_factor=3)
         world.open(1)
         assert not world.state.streams[1].is_copied
+
+
+def test_the_min_insync_replicas_of_the_brokers_files_asks_for_a_copy():
+    world = cluster()
+    world.do(STATIC_TOPIC_DEFAULTS.command({"min.insync.replicas": "2"}))
+    world.topic("t")
+    world.open(1)
+    assert world.state.streams[1].is_copied
+
+
+def test_a_rescue_replays_no_batch_that_a_takeover_has_left_behind(world):
+    grant(world)
+    world.do(takeover(world))
+    left = WalTail(
+        node_id=LEADER, stream_id=COPIED, stream_epoch=0, first_offset=10, end_offset=20, batch_starts=[10, 15]
+    )
+    nothing = SimpleNamespace(streams=(), displaced=(), objects=())
+    assert choose_tails([left], nothing, world.state) == ({}, [])
+    later = replace(left, stream_epoch=2)
+    assert choose_tails([later], nothing, world.state) == ({COPIED: later}, [])
 
 
 def test_regional_needs_two_zones_and_the_level_cannot_be_lowered():

@@ -12,7 +12,7 @@ follower stores bytes and does no work for each batch (`store`). `backlog` uploa
 1. The leader opens a pairing with the next number (`link`). The first request has the *floors*: the high watermarks of
    the partitions whose earlier batches are neither in the bucket nor in the new copy. From now on it awaits this follower
    too.
-2. It uploads up to the floors. While the old follower still confirms, it waits a few seconds for that.
+2. It uploads up to the floors, and waits for that unless the old copy is lost anyway.
 3. It submits SetFollower. The controller accepts only the current broker epoch and a higher number.
 4. Only when the metadata show that commit does it stop awaiting lower numbers. A proposal with an unknown outcome stays
    awaited until a higher one is committed.

@@ -45,6 +45,11 @@ class CopyBacklog:
         self.floors: dict[StreamId, Offset] = {}
         """The newest follower's floors that the bucket has not reached yet."""
 
+    @property
+    def is_stuck(self) -> bool:
+        """Whether uploads fail or are far behind, so that a new follower's copy would stay incomplete."""
+        return self._queue.released - self._queue.stored > 2 * self._threshold_bytes
+
     def set_floors(self) -> Mapping[StreamId, Offset]:
         """Return the floors for a follower whose copy begins now, and start their upload."""
         backlog = self._partitions.keys() & self._cache.uncommitted_stream_ids()

@@ -20,6 +20,7 @@ from automq_broker.engine.produce.copy_queue import CopyQueue
 from automq_broker.kernel.errors import NotMine, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
 from automq_broker.metadata import copies
+from automq_broker.metadata.commands import CATCH_UP
 from automq_broker.metadata.control.nodes import check_not_replaced
 from automq_broker.metadata.copies import SetFollower
 from automq_broker.metadata.durability import Policy
@@ -29,7 +30,7 @@ from automq_broker.ports import Brokers, Metadata
 log = logging.getLogger("automq.copies")
 
 PLANNED_CHANGE_S: Final = 3.0
-"""How long a change waits for the upload of the floors while the old follower still confirms."""
+"""How long a change waits for the upload of the floors while an old follower that is about to exit still confirms."""
 
 _OVERRIDE_S: Final = 60.0
 """After this time without a follower that it may choose, a leader takes any, or none."""
@@ -207,7 +208,7 @@ class CopyLeader:
             return sorted(
                 nodes, key=lambda node: (rank(node).exposure, bool(present and node.node_id == present.node_id))
             )
-        if now < self._rebalance_at:
+        if now < self._rebalance_at or self._backlog.is_stuck:
             return [node for node in nodes if rank(node).exposure < rank(present).exposure]
         self._put_off_rebalance()
         return [node for node in nodes if rank(node) < rank(present)]
@@ -222,19 +223,45 @@ class CopyLeader:
         link = self._link_to(follower)
         self._links.append(link)
         self._confirm()
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + PLANNED_CHANGE_S
-        while follower is not None and not link.is_failed:
-            has_time = self._committed is not None and not any(each.is_failed for each in self._links)
-            if link.has_responded and not (self._backlog.floors and has_time and loop.time() < deadline):
-                break
-            await asyncio.sleep(_POLL_S)
+        if follower is not None:
+            await self._wait_until_ready(link)
         if not link.is_failed:
             return link
         self._links.remove(link)  # SAFETY: it was never proposed
         link.close()
         self._confirm()
         return None
+
+    async def _wait_until_ready(self, link: Link) -> None:
+        """Wait until the follower has responded and the bucket has reached its floors, or until it has failed.
+
+        SAFETY: the commit frees the old copy. So the floors are skipped only if that copy is lost anyway, and only while
+        a controller responds. A proposal that waited out a bucket outage would free a copy that has long been back.
+        """
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + PLANNED_CHANGE_S
+        asked: asyncio.Task[bool] | None = None
+        try:
+            while not link.is_failed and not (link.has_responded and not self._backlog.floors):
+                old = self._committed
+                is_lost = old is None or old.is_failed or (loop.time() >= deadline and not self._serves(old.follower))
+                if asked is not None and asked.done():
+                    if asked.result() and is_lost:
+                        return
+                    asked = None
+                elif asked is None and is_lost and link.has_responded:
+                    asked = self._start_task("call of the controller", self._controller_responds())
+                await asyncio.sleep(_POLL_S)
+        finally:
+            if asked is not None:
+                asked.cancel()
+
+    async def _controller_responds(self) -> bool:
+        try:
+            await self._metadata.submit(CATCH_UP)
+        except Retry:
+            return False
+        return True
 
     def _link_to(self, follower: NodeRow | None) -> Link:
         if follower is None or self._brokers is None:

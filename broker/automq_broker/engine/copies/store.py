@@ -63,8 +63,8 @@ class Copy:
         self.start = self.end = start
         self.spilled: deque[_Piece] = deque()
         self.in_memory: deque[_Piece] = deque()
-        self.requests = 0
-        """The requests that were confirmed, with or without bytes."""
+        self.silent_ticks = 0
+        """The ticks since the last confirmed request. They are counted, so that a pause of this process is not silence."""
         self.is_sealed = False
         """Whether a takeover may have been submitted. Nothing is confirmed any more."""
 
@@ -153,7 +153,7 @@ class CopyStore:
         copy = self.copies.get(copy_id) or self._begin(copy_id, request)
         if copy is None or copy.is_sealed:
             return CopyBatchesResponse(error_code=ErrorCode.FENCED_LEADER_EPOCH)
-        copy.requests += 1
+        copy.silent_ticks = 0
         if 0 <= (known := copy.end - request.position) < len(request.data):
             copy.append(memoryview(request.data)[known:])
         if request.stored_position > copy.start:
@@ -187,6 +187,8 @@ class CopyStore:
             self._spill.delete(number)
         while copy.in_memory and copy.in_memory[0].end <= position:
             copy.in_memory.popleft()
+        if copy.in_memory and (first := copy.in_memory[0]).start < position and not isinstance(first.content, int):
+            copy.in_memory[0] = _Piece(position, first.end, first.content[position - first.start :])
 
     async def read(self, copy: Copy) -> AsyncIterator[bytes]:
         """Yield the bytes that the copy has now, in order. Raises SpillFailed, also if some are freed meanwhile."""
@@ -207,6 +209,8 @@ class CopyStore:
             for copy in [each for each in self.copies.values() if each.is_over(self._metadata.state)]:
                 self._free(self.copies.pop(copy.id), copy.end)
                 copy.is_sealed = True
+            for copy in self.copies.values():
+                copy.silent_ticks += 1
             if not self.copies:
                 self.has_copies.clear()
             self._cache.set_budget(self._cache_bytes - min(self.memory_bytes, self._memory_bytes_max))

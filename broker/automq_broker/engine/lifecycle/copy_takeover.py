@@ -5,6 +5,7 @@ the leader was only paused, the objects stay uncommitted, and are deleted like t
 """
 
 import asyncio
+import contextlib
 import logging
 from typing import Final
 
@@ -24,11 +25,10 @@ from automq_broker.ports import SpillFailed
 log = logging.getLogger("automq.copies")
 
 _SILENT_TICKS: Final = 12
-"""Three seconds. Ticks are counted, so that a pause of this process is not the leader's silence."""
+"""The leader's silence after which its copy is uploaded: three seconds."""
+_SUSPECT_TICKS: Final = 4
 
 _LEAVING_S: Final = PLANNED_CHANGE_S + 2.0
-_HEARD_S: Final = 1.0
-_POLL_S: Final = 0.02
 
 
 class CopyTakeovers:
@@ -57,19 +57,35 @@ class CopyTakeovers:
             for watch in watches.values():
                 watch.cancel()
 
+    async def save_copies(self, timeout_s: float) -> None:
+        """Before a stop, wait until no copy's leader is silent. Its disk may be gone, and the copy ends with this process.
+
+        Once the leader is fenced, this broker asks for the grant itself, because it cannot wait for a majority.
+        """
+        metadata = self._engine.metadata
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while leaders := [
+                    metadata.state.nodes[copy.id.leader_id]
+                    for copy in self._engine.copy_store.copies.values()
+                    if copy.silent_ticks >= _SUSPECT_TICKS and copy.end > copy.start and copy.pairing(metadata.state)
+                ]:
+                    for grant in filter(None, [copies.grant_for(metadata.state, leader) for leader in leaders]):
+                        with contextlib.suppress(Retry):
+                            await metadata.submit(grant)
+                    await self._engine.changes.wait(TICK_S)
+
     async def _watch(self, copy: Copy) -> None:
         """Run an attempt whenever the leader of the valid pairing is silent, forever."""
         attempt: asyncio.Task[None] | None = None
-        requests, silent_ticks = copy.requests, 0
         try:
             while True:
                 await asyncio.sleep(TICK_S)
                 copy.is_sealed |= self._is_due(copy)
-                requests, silent_ticks = copy.requests, silent_ticks + 1 if copy.requests == requests else 0
-                is_wanted = silent_ticks >= _SILENT_TICKS and copy.pairing(self._engine.metadata.state) is not None
-                if is_wanted and attempt is None:
+                is_silent = copy.silent_ticks >= _SILENT_TICKS
+                if is_silent and attempt is None and copy.pairing(self._engine.metadata.state) is not None:
                     attempt = self._engine.supervisor.start("takeover from a copy", self._take_over(copy))
-                elif not silent_ticks and attempt is not None:
+                elif not is_silent and attempt is not None:
                     attempt.cancel()
                     attempt = None
         finally:
@@ -139,16 +155,13 @@ async def wait_for_leaders(engine: Engine) -> None:
     They change as soon as they see the stop. Without this wait, their acks would stall, and their backlog would have only
     one copy for a moment. A leader that is silent is not waited for.
     """
-    loop = asyncio.get_running_loop()
-    began = loop.time()
-    requests = {copy: copy.requests for copy in engine.copy_store.copies.values()}
-    while (waited_s := loop.time() - began) < _LEAVING_S:
+
+    def is_needed(copy: Copy) -> bool:
         state = engine.metadata.state
-        if not any(
-            copy.pairing(state) is not None
-            and state.nodes[copy.id.leader_id].status is NodeStatus.ACTIVE
-            and (waited_s < _HEARD_S or copy.requests != before)
-            for copy, before in requests.items()
-        ):
-            return
-        await asyncio.sleep(_POLL_S)
+        is_heard = copy.silent_ticks < _SUSPECT_TICKS and copy.pairing(state) is not None
+        return is_heard and state.nodes[copy.id.leader_id].status is NodeStatus.ACTIVE
+
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(_LEAVING_S):
+            while any(map(is_needed, engine.copy_store.copies.values())):
+                await engine.changes.wait(TICK_S)

@@ -52,8 +52,8 @@ class RunningEngine:
     recovered_batches: int = 0
     moves: asyncio.Task[None]
     """The task that closes partitions that move to other brokers."""
-    pairing: asyncio.Task[None]
-    """The task that keeps a follower for this broker. It runs until everything is flushed."""
+    copying: list[asyncio.Task[None]]
+    """The tasks that keep a follower for this broker and take over from its leaders. They run until the stop is reported."""
     copy_takeovers: CopyTakeovers
     chores: list[asyncio.Task[None]] = field(default_factory=list)
     """The maintenance tasks, which a stop cancels first."""
@@ -112,12 +112,14 @@ def _start_work(engine: Engine, recovered_batches: int) -> RunningEngine:
     supervisor.start("write-ahead log", watch)
     supervisor.start("upload", engine.uploader.run())
     supervisor.start("producer ids", engine.producer_ids.run())
-    pairing = supervisor.start("choice of a follower", engine.copy_leader.run(engine.open_partitions.has_had_copied))
     supervisor.start("copies of other brokers", engine.copy_store.run())
     copy_takeovers = CopyTakeovers(engine)
+    copying = [
+        supervisor.start("choice of a follower", engine.copy_leader.run(engine.open_partitions.has_had_copied)),
+        supervisor.start("takeovers from copies", copy_takeovers.run()),
+    ]
     expiry = expire_producers(engine.open_partitions, config.producer_check_interval_s, clock)
     chores = [
-        supervisor.start("takeovers from copies", copy_takeovers.run()),
         supervisor.start("release of taken streams", release_taken_streams(engine, engine.appender.durable_lsn)),
         supervisor.start("retention", engine.retention.run()),
         supervisor.start("compaction", engine.compactor.run()),
@@ -138,25 +140,26 @@ def _start_work(engine: Engine, recovered_batches: int) -> RunningEngine:
         engine=engine,
         recovered_batches=recovered_batches,
         moves=moves,
-        pairing=pairing,
+        copying=copying,
         copy_takeovers=copy_takeovers,
         chores=chores,
     )
 
 
-async def stop(running: RunningEngine, *, keeps_partitions: bool = False) -> None:
+async def stop(running: RunningEngine, *, keeps_partitions: bool = False, wait_until: float = 0.0) -> None:
     """Flush everything to the bucket, close the streams and mark the WAL clean.
 
     With `keeps_partitions` the partitions stay assigned to this node, which is expected back. Otherwise other active
     brokers get them. Use this only for a graceful stop, after the last append. If it is interrupted, no data is lost
-    and the WAL is not marked clean.
+    and the WAL is not marked clean. Until the event loop time `wait_until`, it may wait to take over a silent leader.
     """
     await _end(running.chores)
     engine = running.engine
     engine.copy_leader.is_stopping = True
     await flush(engine)
+    await running.copy_takeovers.save_copies(wait_until - asyncio.get_running_loop().time())
     # A heartbeat or a choice of a follower after NodeStopped would be refused as fenced.
-    await _end([running.pairing] if running.heartbeats is None else [running.pairing, running.heartbeats])
+    await _end(running.copying if running.heartbeats is None else [*running.copying, running.heartbeats])
     await engine.metadata.submit(
         NodeStopped(
             node_id=engine.node_id,

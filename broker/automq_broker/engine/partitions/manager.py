@@ -32,7 +32,7 @@ from automq_broker.metadata import copies, durability, features, links, restored
 from automq_broker.metadata import records as meta_records
 from automq_broker.metadata.commands import CloseStream, Opened, OpenStream
 from automq_broker.metadata.keyspace import is_keyspace
-from automq_broker.metadata.keyspaces import FEATURE_LEVELS, SCHEMA_REGISTRIES
+from automq_broker.metadata.keyspaces import FEATURE_LEVELS, SCHEMA_REGISTRIES, STATIC_TOPIC_DEFAULTS
 from automq_broker.metadata.rows import NO_NODE, NodeStatus, PartitionRow, ResourceType, StreamRow, TopicRow
 from automq_broker.metadata.tables import Stream
 from automq_broker.ports import Metadata
@@ -42,7 +42,7 @@ _OPENS_AT_ONCE = 20_000
 
 _TOPIC_COST, _COMPARISON_COST, _CALLBACKS_COST = 20, 4, 5
 
-_COPY_KEYSPACES = frozenset({FEATURE_LEVELS.resource, SCHEMA_REGISTRIES.resource})
+_COPY_KEYSPACES = frozenset({FEATURE_LEVELS.resource, SCHEMA_REGISTRIES.resource, STATIC_TOPIC_DEFAULTS.resource})
 _RESOURCE = attrgetter("resource_type", "resource_name")
 _BROKER_CHANGES = meta_records.NodeRegistered, meta_records.NodeForgotten, meta_records.VolumeGivenUp
 

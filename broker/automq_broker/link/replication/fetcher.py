@@ -306,7 +306,7 @@ class LinkFetcher:
     # --- fetching
 
     async def _run_lane(self, lane: Lane) -> None:
-        written = self._engine.appender.wait_durable()
+        written = self._engine.appender.wait_durable(is_copied=False)
         while lane.followers:
             began = self._clock.monotonic()
             plan = self._lanes.plan(lane, began, self._rate())
@@ -332,7 +332,7 @@ class LinkFetcher:
                 if not number % _PARTITIONS_PER_SLICE:
                     await asyncio.sleep(0)
             del results
-            written = self._engine.appender.wait_durable()
+            written = self._engine.appender.wait_durable(is_copied=False)
             self._counters.copied_bytes += size
             round_s = len(lane.followers) * _ROUND_S_PER_PARTITION
             round_s += min(busy * _ROUND_S_PER_BUSY_PARTITION, _BUSY_ROUND_S_MAX)

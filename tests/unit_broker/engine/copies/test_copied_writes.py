@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from automq_broker.metadata import copies
-from automq_broker.metadata.commands import SetConfigs
+from automq_broker.metadata.commands import ForgetNode, SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.wire.codes import ErrorCode
 from fakes.engine.copy_world import batch, scenario
@@ -150,6 +150,27 @@ async def test_the_last_of_three_brokers_stops_without_waiting_for_a_follower(wo
     waiting.cancel()
     await asyncio.wait_for(world.stop(0), 5)
     assert (await world.truth()).streams[1].committed_end == 1
+
+
+@scenario("ab")
+async def test_a_regional_topic_stays_writable_when_the_cluster_shrinks_to_one_broker(world):
+    await world.topic("t", 0, automq_durability="regional")
+    await world.stop(1)
+    await world.submit(ForgetNode(node_id=1))
+    await asyncio.sleep(2)
+    assert await seconds(world.brokers[0].produce("t", batch(b"a"))) < 0.05
+
+
+@pytest.mark.thorough
+@scenario("aabbc")
+async def test_a_leader_without_a_follower_takes_one_from_its_own_zone_although_most_brokers_are_down(world):
+    await world.topic("t", 0, min_insync_replicas="2")
+    for node_id in (1, 2, 3, 4):
+        await world.crash(node_id)
+    await asyncio.sleep(80)
+    await world.start(1)
+    await asyncio.sleep(5)
+    assert await seconds(world.brokers[0].produce("t", batch(b"a"))) < 0.05
 
 
 @scenario()

@@ -6,7 +6,8 @@ import uuid
 import pytest
 from automq_broker.kernel.errors import Fenced, Refused, Retry
 from automq_broker.metadata import copies
-from automq_broker.metadata.commands import AcceptWalLoss, AssignStreams, DeleteTopic, TakeOverNode
+from automq_broker.metadata.commands import AcceptWalLoss, AssignStreams, DeleteTopic, SetConfigs, TakeOverNode
+from automq_broker.metadata.rows import CORDON_CONFIG, ResourceType
 from automq_broker.wire.codes import ErrorCode
 from fakes.engine.copy_world import batch, scenario
 from fakes.engine.transactions import marker, transactional
@@ -131,6 +132,48 @@ async def test_a_new_follower_takes_only_the_partitions_whose_earlier_batches_ar
     assert world.stream("behind").owner == 1
     await world.start(1)
     assert await world.values("behind") == [b"only on the disk"]
+
+
+@pytest.mark.thorough
+@scenario()
+async def test_a_complete_copy_is_not_given_up_for_a_better_follower_while_uploads_fail(world):
+    await world.topic("t", 1)
+    leader, values = world.brokers[1], [b"%d" % number for number in range(35)]
+    cordoned = str(world.follower(1).node_id)
+    await world.submit(
+        SetConfigs(resource_type=ResourceType.BROKER, resource_name=cordoned, upserts={CORDON_CONFIG: "*"})
+    )
+    leader.member.bucket.faults.outage = True
+    for value in values:
+        assert (await leader.produce("t", batch(value))).error_code == 0
+        await asyncio.sleep(3)
+    await world.crash(1, loses_disk=True)
+    assert await world.values("t") == values
+
+
+@scenario()
+async def test_a_pause_of_the_follower_during_an_outage_does_not_free_its_copy_before_the_upload(world):
+    await world.topic("t", 1)
+    leader, first = world.brokers[1], world.follower(1)
+    set_outage(world, True)
+    await leader.produce("t", batch(b"a"))
+    await world.pause(first, 1.7)
+    await asyncio.sleep(3)
+    set_outage(world, False)
+    leader.member.bucket.faults.outage = True
+    await asyncio.sleep(5)
+    await world.crash(1, loses_disk=True)
+    assert await world.values("t") == [b"a"]
+
+
+@scenario("ab")
+async def test_a_follower_that_is_stopped_first_saves_the_copy_of_a_dead_leader(world):
+    await world.topic("t", 1)
+    await world.brokers[1].produce("t", batch(b"a"))
+    await world.crash(1, loses_disk=True)
+    await asyncio.sleep(2)
+    await world.stop(0)
+    assert (await world.truth()).streams[1].committed_end == 1
 
 
 @scenario()
