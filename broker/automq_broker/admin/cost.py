@@ -5,19 +5,24 @@
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 
 from automq_broker.admin.usage import WINDOW_MS
 from automq_broker.admin.zone_usage import zone_traffic
 from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
 from automq_broker.contract import admin
+from automq_broker.contract.durability import Durability
 from automq_broker.cost import report
 from automq_broker.cost.prices import Prices
 from automq_broker.cost.workload import Workload
 from automq_broker.kernel.ids import NodeId
 from automq_broker.kernel.steps import Steps, mapped
+from automq_broker.metadata import copies, features
+from automq_broker.metadata.durability import Policy
 from automq_broker.metadata.points import pinned_bytes
 from automq_broker.metadata.rows import NodeRow, NodeStatus
+from automq_broker.metadata.state import State
 from automq_broker.ports import Metadata, PeerDenied, PeerUnavailable
 from automq_broker.wire.apis.k20010_describe_usage import DescribeUsageRequest, DescribeUsageResponse
 
@@ -26,6 +31,7 @@ SendUsageRequest = Callable[[NodeId, DescribeUsageRequest], Awaitable[DescribeUs
 _TIMEOUT_S = 3.0
 _WINDOWS_DIFFER_MS = 60_000
 _ROW_COST = 3
+_POLICY_COST = 15
 _TOPICS_MAX = admin.PAGE_ROWS_MAX // 2
 """The report lists this many of the busiest topics, and as many of the largest."""
 
@@ -48,7 +54,8 @@ class ClusterCost:
             # Traffic that a new broker took over would count twice: in its own mean, and in the others' longer windows.
             answers = await self._query_all(list(answers), min(windows))
         pinned = await run_sliced(pinned_bytes(self._metadata.state))
-        usage = await run_sliced(_usage(nodes, answers, *await self._stored(), pinned.total))
+        copied = await run_sliced(_copied(self._metadata.state, nodes, answers))
+        usage = await run_sliced(_usage(nodes, answers, *await self._stored(), pinned.total, copied))
         return await run_sliced(report.of_cluster_in_steps(usage, prices))
 
     async def estimate(self, load: Workload) -> admin.Cost:
@@ -82,12 +89,55 @@ class ClusterCost:
         return stored, trash_bytes
 
 
+@dataclass(slots=True)
+class _Copied:
+    """The bytes per second that leaders send to their followers, or will send once the feature level allows it."""
+
+    is_enabled: bool
+    total: float = 0.0
+    crossing: float = 0.0
+    crossing_by_topic: defaultdict[str, float] = field(default_factory=lambda: defaultdict(float))
+
+    def usage(self) -> admin.CopyUsage | None:
+        """Return the totals, or None if nothing is copied."""
+        if not self.total:
+            return None
+        return admin.CopyUsage(is_enabled=self.is_enabled, bytes_per_s=self.total, cross_zone_bytes_per_s=self.crossing)
+
+
+def _copied(state: State, nodes: Sequence[NodeRow], answers: Mapping[NodeId, DescribeUsageResponse]) -> Steps[_Copied]:
+    """Derive the copies from each leader's ingest by topic, and from the topics' configs and its follower as they are now.
+
+    A broker names only its busiest topics. The rest of its ingest is assumed to have the same share of copies.
+    """
+    policy, found = Policy(state), _Copied(features.has_copies(state))
+    for node in nodes:
+        response, follower = answers.get(node.node_id), copies.follower_of(state, node)
+        protection = copies.protection(node, follower) or copies.best_protection(state, node)
+        yield len(nodes)
+        if response is None or not protection or policy.durability_of(node.node_id) is not Durability.ZONAL:
+            continue
+        is_crossing = protection is copies.Protection.ZONE
+        named = copied = 0
+        for topic in response.topics:
+            named += topic.bytes_in
+            if topic.bytes_in and policy.asks_for_copy(topic.name):
+                copied += topic.bytes_in
+                found.crossing_by_topic[topic.name] += topic.bytes_in * 1000 / response.window_ms if is_crossing else 0
+            yield _POLICY_COST
+        per_s = response.bytes_in * copied / named * 1000 / response.window_ms if copied else 0
+        found.total += per_s
+        found.crossing += per_s if is_crossing else 0
+    return found
+
+
 def _usage(
     nodes: Sequence[NodeRow],
     answers: dict[NodeId, DescribeUsageResponse],
     stored: Counter[str],
     trash_bytes: int,
     pinned: int,
+    copied: _Copied,
 ) -> Steps[admin.Usage]:
     reported = answers.values()
 
@@ -111,13 +161,16 @@ def _usage(
         gets_per_s=per_s(lambda response: response.gets),
         wal_disk_bytes=disk_bytes,
         wal_puts_per_s=per_s(lambda response: response.wal_puts) if in_bucket else None,
-        topics=tuple((yield from _topics(reported, stored))),
+        topics=tuple((yield from _topics(reported, stored, copied))),
         zone_traffic=zone_traffic(reported, (node.rack for node in nodes if node.rack)),
         regional_pool=pool if in_bucket and disk_bytes else None,
+        copies=copied.usage(),
     )
 
 
-def _topics(answers: Iterable[DescribeUsageResponse], stored: Counter[str]) -> Steps[list[admin.TopicUsage]]:
+def _topics(
+    answers: Iterable[DescribeUsageResponse], stored: Counter[str], copied: _Copied
+) -> Steps[list[admin.TopicUsage]]:
     """Return the usage of the busiest and largest topics. Only topics in `stored`, which lists all existing ones, count."""
     bytes_in: defaultdict[str, float] = defaultdict(float)
     bytes_out: defaultdict[str, float] = defaultdict(float)
@@ -132,7 +185,11 @@ def _topics(answers: Iterable[DescribeUsageResponse], stored: Counter[str]) -> S
 
     def usage_of(name: str) -> admin.TopicUsage:
         return admin.TopicUsage(
-            topic=name, bytes_in_per_s=bytes_in[name], bytes_out_per_s=bytes_out[name], stored_bytes=stored[name]
+            topic=name,
+            bytes_in_per_s=bytes_in[name],
+            bytes_out_per_s=bytes_out[name],
+            stored_bytes=stored[name],
+            cross_zone_copy_bytes_per_s=copied.crossing_by_topic[name],
         )
 
     return (yield from mapped(usage_of, sorted({*busiest, *largest}), _ROW_COST))

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 from automq_broker.contract.admin import CostCategory, Usage
 from automq_broker.contract.capacity import BROKER_CORES
-from automq_broker.cost import line_items, relay
+from automq_broker.cost import copies, line_items, relay
 from automq_broker.cost.line_items import Driver, Line, System
 from automq_broker.cost.prices import Prices
 from automq_broker.cost.terms import Term, given, largest, smallest
@@ -20,6 +20,7 @@ _HEARTBEATS = given("heartbeats", 1 / 5, "1/s", "an idle broker rewrites its WAL
 _LIGHT_BATCH = given("light_batch", 0.001, "MB", "assumed: a light load has batches of 1 kB, each written separately")
 _BROKER_CORES = given("broker_cores", BROKER_CORES, "", "a broker has one event loop")
 _SEGMENT_SIZE = given("bulk_size", (8 << 20) / MB, "MB", "a broker writes its S3 WAL earlier once 8 MiB are waiting")
+_COPY_ENDS = given("copy_ends", 2, "", "assumed: sending a copy and receiving it each cost as much CPU as a read")
 _BROKERS_LEAST = 3
 _REGIONAL_BROKERS_LEAST = 2
 
@@ -44,12 +45,13 @@ class Deployment:
 
 def cores(load: Workload, prices: Prices) -> Term:
     """Return the CPU cores that all brokers need in total, for the bytes and for the batches."""
-    for_bytes = (load.ingest * prices.produced_gb_cpu + load.egress * prices.read_gb_cpu) / 1000
+    moved = load.egress + load.copied * _COPY_ENDS if load.copied.value else load.egress
+    for_bytes = (load.ingest * prices.produced_gb_cpu + moved * prices.read_gb_cpu) / 1000
     for_batches = (load.ingest * prices.produced_batch_cpu + load.egress * prices.read_batch_cpu) / load.batch_size
     if load.has_tls:
         for_bytes *= prices.tls_gb_factor
         for_batches += (load.ingest + load.egress) * prices.tls_batch_cpu / load.batch_size
-    return ((for_bytes + for_batches) * prices.cpu_factor).named("cores")
+    return ((for_bytes + for_batches) * prices.cpu_factor).named("cores_with_copies" if load.copied.value else "cores")
 
 
 def traffic(load: Workload, prices: Prices, *, is_wal_in_bucket: bool = False) -> BucketTraffic:
@@ -59,12 +61,21 @@ def traffic(load: Workload, prices: Prices, *, is_wal_in_bucket: bool = False) -
     """
     once = _demands(load, prices, _ONCE, is_wal_in_bucket=is_wal_in_bucket)
     brokers = _pool(load, largest(*once.values()), _BROKERS_LEAST, prices)
-    return bucket_traffic(
-        partition_bytes_per_s=load.ingest.value * MB / load.partitions.value,
-        broker_bytes_per_s=load.ingest.value * MB / min(brokers.value, load.partitions.value),
-        retention_s=load.retention.value,
-        can_copy=bool(prices.server_side_copy.value),
-    )
+    partition_bytes_per_s = load.ingest.value * MB / load.partitions.value
+
+    def of_share(share: float, *, is_replicated: bool) -> BucketTraffic:
+        return bucket_traffic(
+            partition_bytes_per_s=partition_bytes_per_s,
+            broker_bytes_per_s=max(partition_bytes_per_s, share * load.ingest.value * MB / brokers.value),
+            retention_s=load.retention.value,
+            can_copy=bool(prices.server_side_copy.value),
+            is_replicated=is_replicated,
+        )
+
+    if not load.copied.value:
+        return of_share(1, is_replicated=False)
+    share = load.copied.value / load.ingest.value
+    return of_share(1 - share, is_replicated=False).with_replicated(of_share(share, is_replicated=True), share)
 
 
 def demands(load: Workload, prices: Prices, *, is_wal_in_bucket: bool = False) -> dict[str, Term]:
@@ -82,6 +93,8 @@ def _demands(load: Workload, prices: Prices, uploads: Term, *, is_wal_in_bucket:
     sent = load.egress + load.ingest * (uploads + 1 if is_wal_in_bucket else uploads)
     if load.relayed.value:
         sent += load.relayed  # a relayed byte leaves one more machine, for the bucket
+    if load.copied.value:
+        sent += load.copied
     return {
         **({"its relay": relay.demand(load)} if load.relayed.value else {}),
         "network": sent.named("sent_with_wal" if is_wal_in_bucket else "sent", "MB/s") / prices.machine_network,
@@ -108,7 +121,11 @@ def sized_as_two_pools(load: Workload, share: Term, prices: Prices) -> Deploymen
     """Return a deployment with a regional pool for `share` of the traffic, and a pool with disks for the rest."""
 
     def pool(name: str, part: Term, least: int, *, is_wal_in_bucket: bool) -> Term:
-        busy = largest(*demands(load, prices, is_wal_in_bucket=is_wal_in_bucket).values()) * part
+        # The demand is that of the whole ingest with this pool's share of copies.
+        alike = load.without_copies() if is_wal_in_bucket else load
+        if alike.copied.value and part.value:
+            alike = replace(alike, copied=alike.copied / part)
+        busy = largest(*demands(alike, prices, is_wal_in_bucket=is_wal_in_bucket).values()) * part
         return _pool(load, busy.named(f"busy_{name}"), least, prices).named(name)
 
     zonal = pool("zonal_brokers", 1 - share, _BROKERS_LEAST, is_wal_in_bucket=False)
@@ -130,7 +147,7 @@ def with_disks(load: Workload, prices: Prices) -> System:
 
 def without_disks(load: Workload, prices: Prices) -> System:
     """Return the cost of the recommended cluster with all WALs in the bucket."""
-    return wal_in_bucket(load, sized(load, prices, is_wal_in_bucket=True), prices)
+    return wal_in_bucket(load, sized(load.without_copies(), prices, is_wal_in_bucket=True), prices)
 
 
 def running(usage: Usage) -> Deployment:
@@ -187,6 +204,7 @@ def _volumes(load: Workload, written: Term, brokers: Term, deployment: Deploymen
     if deployment.has_adopter_room and brokers.value == load.zones.value:
         dollars = load.zones * prices.adopter_cores / prices.machine_cores * MONTH_HOURS * prices.machine_price
         yield Line(CostCategory.MACHINES, "room for adopters", dollars, Driver.TRAFFIC)
+    yield from copies.lines(load, prices)
 
 
 def _lines(load: Workload, deployment: Deployment, prices: Prices, *wal: Line) -> tuple[Line, ...]:

@@ -13,12 +13,14 @@ from automq_broker.cost.workload import MONTH, MONTH_HOURS, Workload
 
 
 class Driver(Enum):
-    """The measure by which a cost is divided among topics: bytes stored, produced, consumed or transferred."""
+    """The measure by which a cost is divided among topics: bytes stored, produced, consumed, transferred or copied."""
 
     STORED = auto()
     PRODUCED = auto()
     CONSUMED = auto()
     TRAFFIC = auto()
+    COPIED = auto()
+    """The bytes that go to a follower in another zone."""
 
 
 class Line(NamedTuple):

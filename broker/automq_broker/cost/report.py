@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from automq_broker.contract.admin import Bill, BillLine, Cost, CostCategory, Figure, TopicCost, TopicUsage, Usage
-from automq_broker.cost import automq, break_even, kafka, line_items, msk, relay, zones
+from automq_broker.cost import automq, break_even, copies, kafka, line_items, msk, relay, zones
 from automq_broker.cost.claims import claims
 from automq_broker.cost.line_items import Driver, Line, System
 from automq_broker.cost.prices import Prices
@@ -73,7 +73,7 @@ def _cost(load: Workload, ours: Sequence[System], prices: Prices, usage: Usage |
         notes.insert(1, (yield from break_even.note(load, prices)))
     topics: list[TopicCost] = []
     if usage is not None:
-        topics = yield from mapped(lambda topic: _topic_cost(topic, usage, systems), usage.topics, _TOPIC_COST)
+        topics = yield from mapped(lambda topic: _topic_cost(topic, usage, systems, prices), usage.topics, _TOPIC_COST)
     first = systems[0].name
     return Cost(
         usage=usage,
@@ -138,21 +138,25 @@ def _topic_prices(system: System, load: Workload) -> dict[str, Figure]:
         Driver.PRODUCED: load.ingest,
         Driver.CONSUMED: load.egress,
         Driver.TRAFFIC: load.ingest + load.egress,
+        Driver.COPIED: load.copied_crossing,
     }
 
     def price(unit: str, *drivers: Driver) -> Figure:
         items = {each: total([_item(line) for line in system.lines if line.driver is each]) for each in drivers}
         return total([items[each] / amounts[each] for each in drivers if amounts[each].value]).figure(unit)
 
+    has_copies = any(line.driver is Driver.COPIED for line in system.lines)
     return {
         "stored": price("$ a month per GB", Driver.STORED),
         "ingest": price("$ a month per MB/s", Driver.PRODUCED, Driver.TRAFFIC),
         "egress": price("$ a month per MB/s", Driver.CONSUMED, Driver.TRAFFIC),
+        **({"copies": price("$ a month per MB/s", Driver.COPIED)} if has_copies else {}),
     }
 
 
-def _topic_cost(topic: TopicUsage, usage: Usage, systems: Sequence[System]) -> TopicCost:
-    own, whole = _drivers(topic), _drivers(usage)
+def _topic_cost(topic: TopicUsage, usage: Usage, systems: Sequence[System], prices: Prices) -> TopicCost:
+    own = _drivers(topic, topic.cross_zone_copy_bytes_per_s)
+    whole = _drivers(usage, usage.copies.cross_zone_bytes_per_s if usage.copies else 0.0)
     share = {driver: own[driver] / whole[driver] if whole[driver] else 0.0 for driver in Driver}
     by_category = dict.fromkeys(CostCategory, 0.0)
     for line in systems[0].lines:
@@ -162,15 +166,17 @@ def _topic_cost(topic: TopicUsage, usage: Usage, systems: Sequence[System]) -> T
         per_month={each.name: sum(line.dollars.value * share[line.driver] for line in each.lines) for each in systems},
         by_category=by_category,
         per_gb=_per_gb(sum(by_category.values()), topic.bytes_in_per_s),
+        copies_per_month=zones.per_month(topic.cross_zone_copy_bytes_per_s, prices),
     )
 
 
-def _drivers(used: TopicUsage | Usage) -> dict[Driver, float]:
+def _drivers(used: TopicUsage | Usage, copied_bytes_per_s: float) -> dict[Driver, float]:
     return {
         Driver.STORED: used.stored_bytes,
         Driver.PRODUCED: used.bytes_in_per_s,
         Driver.CONSUMED: used.bytes_out_per_s,
         Driver.TRAFFIC: used.bytes_in_per_s + used.bytes_out_per_s,
+        Driver.COPIED: copied_bytes_per_s,
     }
 
 
@@ -188,9 +194,11 @@ def _notes(load: Workload, prices: Prices, usage: Usage | None, bills: Sequence[
             yield _stored_note(usage.trash_bytes, "of deleted topics in the trash", "automq topic trash", bills[0])
         if usage.pinned_bytes:
             yield _stored_note(usage.pinned_bytes, "that only restore points keep", "automq point list", bills[0])
+        yield from copies.notes_of_cluster(usage, load, prices)
     elif load.ingest.value:
         yield _capacity_note(load, prices, next(bill.brokers for bill in bills if bill.system == "automq"))
         yield _uploads_note(load, prices)
+        yield from copies.notes_of_workload(load, prices)
     if (share := load.regional_share) is not None:
         yield _pools_note(load, share, prices, usage)
     if usage is not None and usage.zone_traffic is not None:
@@ -222,13 +230,13 @@ def _pools_note(load: Workload, share: Term, prices: Prices, usage: Usage | None
     divided = "" if usage is None else " The cost of both kinds of WAL is divided among all topics."
     return (
         f"With two pools, {regional:.0f} of the {deployment.brokers.value:.0f} brokers have their WAL in the bucket and "
-        f"take {share.value * 100:.3g} % of the ingest. Only their topics survive the loss of a zone.{divided}"
+        f"take {share.value * 100:.3g} % of the ingest. Their topics survive the loss of a zone without copies.{divided}"
     )
 
 
 def _uploads_note(load: Workload, prices: Prices) -> str:
     found = automq.traffic(load, prices)
-    times = {1: "once", 2: "twice"}.get(found.uploads, f"{found.uploads} times")
+    times = {1.0: "once", 2.0: "twice"}.get(found.uploads, f"{found.uploads:.3g} times")
     return (
         f"With {load.partitions.value:,.0f} equally busy partitions, a broker sends each byte to the bucket {times}: "
         f"{found.reason}."

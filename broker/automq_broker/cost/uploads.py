@@ -2,7 +2,8 @@
 
 Each upload from the WAL stores one range of every partition. Object compaction later merges these ranges. The store
 copies a range that is large enough for a part of a multipart upload. The broker reads and sends a smaller range again.
-Records that soon expire are not merged. The constants are those of a broker with the operator's default of 2 GiB.
+Records that soon expire are not merged. Partitions with a second copy are uploaded separately and sooner, so their
+ranges are smaller. The constants are those of a broker with the operator's default of 2 GiB.
 
 The benchmark rows `uploads_*` compare these estimates with a broker's counters.
 """
@@ -21,6 +22,8 @@ _UPLOAD_BYTES_MAX: Final = 365 * _MIB
 """Three quarters of the tail cache, rounded down to whole objects."""
 _OBJECT_BYTES: Final = 64 * _MIB
 """The largest object of an upload. A fast broker uploads in increments, which are multiples of this size."""
+_FOLLOWER_BYTES: Final = 64 * _MIB
+"""A leader uploads its replicated partitions when its follower holds this much."""
 _TAIL_CACHE_BYTES: Final = 512 * _MIB
 _CACHED_S: Final = 2
 """An increment takes at most half of the tail cache, and leaves room for what arrives in this time."""
@@ -49,10 +52,24 @@ _SEGMENT_S: Final = 7 * 86_400
 class BucketTraffic:
     """What a produced byte causes in the bucket. `reason` names the rule that decides the number of uploads."""
 
-    uploads: int
+    uploads: float
     puts_per_gb: float
     gets_per_gb: float
     reason: str
+
+    def with_replicated(self, other: "BucketTraffic", share: float) -> "BucketTraffic":
+        """Return the mean traffic if `share` of the bytes are in replicated topics, which cause `other`."""
+
+        def mean(own: float, replicated: float) -> float:
+            return own + (replicated - own) * share
+
+        is_alike = share == 1 or self.reason == other.reason
+        return BucketTraffic(
+            uploads=mean(self.uploads, other.uploads),
+            puts_per_gb=mean(self.puts_per_gb, other.puts_per_gb),
+            gets_per_gb=mean(self.gets_per_gb, other.gets_per_gb),
+            reason=other.reason if is_alike else f"{self.reason}; in replicated topics, {other.reason}",
+        )
 
 
 def bucket_traffic(
@@ -62,12 +79,18 @@ def bucket_traffic(
     retention_s: float,
     segment_s: float = _SEGMENT_S,
     can_copy: bool = True,
+    is_replicated: bool = False,
 ) -> BucketTraffic:
-    """Return the steady traffic of a partition. `can_copy` says whether the store has server-side copies."""
+    """Return the steady traffic of a partition. `can_copy` says whether the store has server-side copies.
+
+    `broker_bytes_per_s` counts the partitions that are uploaded together: the replicated ones, or the others.
+    """
     if not partition_bytes_per_s:
         return BucketTraffic(uploads=1, puts_per_gb=0, gets_per_gb=0, reason="nothing is produced")
     partitions = broker_bytes_per_s / partition_bytes_per_s
     upload_bytes = _upload_bytes(broker_bytes_per_s, partitions, can_copy=can_copy)
+    if is_replicated:
+        upload_bytes = min(upload_bytes, _FOLLOWER_BYTES)
     range_bytes, uploads_per_s = min(upload_bytes / partitions, _OBJECT_BYTES), broker_bytes_per_s / upload_bytes
     ranges, merged = _GB / range_bytes, _GB / _MERGED_BYTES
     objects = ranges if range_bytes >= _OWN_OBJECT_BYTES else _GB / min(upload_bytes, _OBJECT_BYTES)

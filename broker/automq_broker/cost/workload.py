@@ -16,6 +16,7 @@ _DEFAULT_RETENTION = given("retention", 7 * 86_400, "s", "assumed: Kafka's defau
 _PARTITION_INGEST = given("partition_ingest", 1, "MB/s", "assumed, unless that gives fewer than 100 partitions")
 _PARTITIONS_LEAST = 100
 _NOT_RELAYED = given("relayed", 0, "MB/s", "no relay")
+_NOT_COPIED = given("copied", 0, "MB/s", "no topic is copied")
 _LOCAL_CONSUMERS = given("consumed_crossing", 0, "MB/s", "assumed: consumers read within their zone")
 
 
@@ -43,6 +44,10 @@ class Workload:
     """Whether all relays are assumed to carry equal shares. Measured traffic often comes from one zone."""
     regional_share: Term | None = None
     """The share of the traffic that goes to a second pool, whose WALs are in the bucket. None for a single pool."""
+    copied: Term = _NOT_COPIED
+    """The MB/s of the ingest that brokers with a zonal WAL also send to a follower."""
+    copied_crossing: Term = _NOT_COPIED
+    """The part of `copied` that goes to followers in another zone."""
     has_tls: bool = True
     """Whether clients use TLS, SCRAM and ACLs, as they do by default on Kubernetes."""
 
@@ -64,8 +69,17 @@ class Workload:
         """Return this workload at another ingest, with the same fan-out and retention, for clients that ignore zones."""
         scale = mb_per_s / self.ingest.value
         return replace(
-            self.ignoring_zones(), ingest=self.ingest * scale, egress=self.egress * scale, stored=self.stored * scale
+            self.ignoring_zones(),
+            ingest=self.ingest * scale,
+            egress=self.egress * scale,
+            stored=self.stored * scale,
+            copied=self.copied * scale,
+            copied_crossing=self.copied_crossing * scale,
         )
+
+    def without_copies(self) -> "Workload":
+        """Return this workload for brokers that need no follower."""
+        return replace(self, copied=_NOT_COPIED, copied_crossing=_NOT_COPIED)
 
     def ignoring_zones(self) -> "Workload":
         """Return this workload for clients that ignore zones, without a relay."""
@@ -101,11 +115,17 @@ def described(
     batch_bytes: float | None = None,
     partitions: int | None = None,
     regional_share: float | None = None,
+    replicated_share: float | None = None,
     has_tls: bool = True,
 ) -> Workload:
-    """Return a steady workload that has been running for at least its retention time."""
+    """Return a steady workload that has been running for at least its retention time.
+
+    Replicated topics are on the disks, so they have at most the share that a regional pool leaves.
+    """
     ingest = given("ingest", bytes_per_s / MB, "MB/s", "given")
     retention = given("retention", retention_s, "s", "given")
+    share = min(replicated_share or 0, 1 - (regional_share or 0))
+    copied = (ingest * given("replicated_share", share, "", "given")).named("copied", "MB/s") if share else _NOT_COPIED
     return Workload(
         ingest=ingest,
         egress=(ingest * given("fan_out", fan_out, "", "given")).named("egress", "MB/s"),
@@ -115,6 +135,8 @@ def described(
         zones=given("zones", zones, "", "given"),
         batch_size=_DEFAULT_BATCH if batch_bytes is None else given("batch_size", batch_bytes, "B", "given"),
         regional_share=None if regional_share is None else given("regional_share", regional_share, "", "given"),
+        copied=copied,
+        copied_crossing=copied if zones > 1 else _NOT_COPIED,
         has_tls=has_tls,
     )
 
@@ -133,6 +155,12 @@ def counted(usage: Usage, *, has_relay: bool = True) -> Workload:
     if (pool := usage.regional_pool) is not None:
         share = pool.bytes_in_per_s / usage.bytes_in_per_s if usage.bytes_in_per_s else 0.0
         load = replace(load, regional_share=counter("regional_share", share, "", usage))
+    if (copies := usage.copies) is not None and copies.is_enabled:
+        load = replace(
+            load,
+            copied=counter("copied", copies.bytes_per_s / MB, "MB/s", usage),
+            copied_crossing=counter("copied_cross_zone", copies.cross_zone_bytes_per_s / MB, "MB/s", usage),
+        )
     if (traffic := usage.zone_traffic) is None:
         return load
 

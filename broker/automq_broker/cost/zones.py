@@ -29,7 +29,7 @@ _SETTINGS: Final = {
 def topic_costs(traffic: ZoneTraffic, prices: Prices) -> tuple[ZoneTopicCost, ...]:
     """Return the monthly cost of each topic's bytes between zones, the highest first."""
     return tuple(
-        ZoneTopicCost(**each.model_dump(), per_month=_per_month(each.bytes_in_per_s + each.bytes_out_per_s, prices))
+        ZoneTopicCost(**each.model_dump(), per_month=per_month(each.bytes_in_per_s + each.bytes_out_per_s, prices))
         for each in traffic.topics
     )
 
@@ -41,7 +41,7 @@ def client_costs(traffic: ZoneTraffic, load: Workload, prices: Prices) -> tuple[
     found = [
         ZoneClientCost(
             **each.model_dump(),
-            per_month=_per_month(each.bytes_per_s * share, prices),
+            per_month=per_month(each.bytes_per_s * share, prices),
             advice=_advice_if_limited(each)
             if each.is_limited
             else _advice(each, traffic.broker_zones, has_relay=has_relay),
@@ -61,7 +61,8 @@ def relay_notes(traffic: ZoneTraffic) -> Iterator[str]:
         )
 
 
-def _per_month(bytes_per_s: float, prices: Prices) -> float:
+def per_month(bytes_per_s: float, prices: Prices) -> float:
+    """Return the monthly cost of this traffic between zones."""
     return bytes_per_s * MONTH.value / GB * prices.zone_price.value
 
 

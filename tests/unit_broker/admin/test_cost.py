@@ -9,8 +9,11 @@ from automq_broker.admin.usage import TOPICS_MAX, Requests, UsageMeter
 from automq_broker.admin.zone_usage import SERIES_MAX
 from automq_broker.cluster.client_zones import ZoneResolver
 from automq_broker.cluster.zone_traffic import ROWS_MAX, Direction, ZoneTrafficMeter
+from automq_broker.commands.cost.views import show_cost
 from automq_broker.contract import metrics
 from automq_broker.cost.prices import Prices
+from automq_broker.metadata.copies import SetFollower
+from automq_broker.metadata.keyspaces import FEATURE_LEVELS
 from fakes.metadata.meta_port import MetaPort
 from fakes.metadata.meta_world import MetaWorld
 from fakes.virtual_time import LoopClock, run_virtual
@@ -53,12 +56,14 @@ class Broker:
             await asyncio.sleep(5)
 
 
-async def report(*brokers):
+async def report(*brokers, prepare=None):
     """None stands for a broker that is frozen."""
     world = MetaWorld()
     for node_id in range(len(brokers)):
         world.start(node_id, rack=f"zone{node_id}")
     world.topic("orders")
+    if prepare:
+        prepare(world)
 
     async def ask(node_id, request):
         if brokers[node_id] is None:
@@ -78,6 +83,35 @@ def test_brokers_without_a_disk_are_the_regional_pool_if_others_have_one():
     assert (both.bills[0].system, alone.bills[0].system) == ("automq-two-pools", "automq-s3-wal")
     assert (both.usage.wal_puts_per_s, both.usage.wal_disk_bytes) == (1, 10**9)
     assert any("1 of the 2 brokers" in note and "25 % of the ingest" in note for note in both.notes)
+
+
+@pytest.mark.parametrize(("level", "follower", "crossing"), [(1, None, 1000), (2, 1, 1000), (2, 2, 0)])
+def test_replicated_topics_pay_for_copies_if_the_follower_is_or_will_be_in_another_zone(
+    level, follower, crossing, capsys
+):
+    def prepare(world):
+        world.start(2, rack="zone0")
+        world.do(FEATURE_LEVELS.command({"durability.version": level}))
+        world.topic("payments", replication_factor=3)
+        world.topic("logs", replication_factor=3, configs={"automq.durability": "zonal"})
+        if follower:
+            chosen = {"follower_id": follower, "follower_epoch": world.epochs[follower], "has_waited": True}
+            world.do(SetFollower(node_id=0, broker_epoch=world.epochs[0], number=1, **chosen))
+
+    async def scenario():
+        brokers = Broker(), Broker(), Broker()
+        await brokers[0].carry(100, ("orders", "payments", "logs"))
+        return await report(*brokers, prepare=prepare)
+
+    cost = run_virtual(scenario())
+    assert tuple(cost.usage.copies.model_dump().values()) == (level == 2, 1000, crossing)
+    assert {each.topic: each.cross_zone_copy_bytes_per_s for each in cost.topics} == {
+        "orders": 0,
+        "payments": crossing,
+        "logs": 0,
+    }
+    show_cost(cost, as_json=False, explain=False)
+    assert ("copies after the upgrade, by topic" in capsys.readouterr().out) == (level == 1)
 
 
 def test_rates_are_those_of_the_last_hour():

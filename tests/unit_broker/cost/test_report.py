@@ -7,6 +7,7 @@ import re
 import pytest
 from automq_broker.adapters.wal.s3.device import SEGMENT_BYTES_MAX
 from automq_broker.contract.admin import (
+    CopyUsage,
     PoolUsage,
     TopicUsage,
     Usage,
@@ -63,6 +64,14 @@ MEASURED = USAGE.model_copy(
 )
 
 TWO_POOLS = MEASURED.model_copy(update={"wal_puts_per_s": 6, "regional_pool": PoolUsage(brokers=2, bytes_in_per_s=1e6)})
+
+
+def with_copies(usage, *, is_enabled=True):
+    """The topic `clicks` sends 6 of its 10 MB/s to followers in another zone."""
+    archive, clicks = usage.topics
+    copies = CopyUsage(is_enabled=is_enabled, bytes_per_s=10e6, cross_zone_bytes_per_s=6e6)
+    topics = (archive, clicks.model_copy(update={"cross_zone_copy_bytes_per_s": 6e6}))
+    return usage.model_copy(update={"copies": copies, "topics": topics})
 
 
 def cost_of(*, bytes_per_s=100e6, fan_out=3, retention_s=7 * 86_400, zones=3, prices=None, **more):
@@ -193,8 +202,9 @@ def test_every_formula_gives_its_figure_from_the_inputs_that_are_shown(seed):
         retention_s=10 ** rng.uniform(2, 8),
         zones=rng.randint(1, 4),
         regional_share=rng.random() if seed % 2 else None,
+        replicated_share=rng.random() if seed % 3 else None,
     )
-    counted = [report.of_cluster(usage, Prices()) for usage in (USAGE, MEASURED, TWO_POOLS)]
+    counted = [report.of_cluster(usage, Prices()) for usage in (USAGE, MEASURED, TWO_POOLS, with_copies(TWO_POOLS))]
     bills = [bill for each in (cost, *counted) for bill in (*each.bills, *each.zone_bills, *each.msk_bills)]
     for figure in [
         *(line.per_month for bill in bills for line in bill.lines),
@@ -227,6 +237,37 @@ def test_a_cluster_pays_what_it_counted_and_topics_what_they_cause():
     )
     for bill in cost.bills:
         assert clicks.per_month[bill.system] + archive.per_month[bill.system] == pytest.approx(bill.per_month)
+
+
+@pytest.mark.parametrize(("share", "zones", "expected"), [(1, 3, 5256), (0.2, 2, 1051), (1, 1, None), (None, 3, None)])
+def test_a_copied_byte_crosses_zones_once_and_only_with_a_disk_wal(share, zones, expected):
+    cost = cost_of(replicated_share=share, zones=zones)
+    found = {bill.system: dollars(bill).get("copies") for bill in (*cost.bills, *cost.zone_bills)}
+    with_disks = {"automq", "automq-rack-aware", "automq-relay"}
+    assert found == {system: expected if system in with_disks else None for system in found}
+    assert cost.bills[1:] == cost_of(zones=zones).bills[1:]
+
+
+def test_copies_need_network_and_a_second_upload_and_so_more_brokers():
+    cost = cost_of(replicated_share=1)
+    assert (cost_of().bills[0].brokers, cost.bills[0].brokers) == (3, 6)
+    assert any("to the bucket twice" in note for note in cost.notes)
+
+
+def test_only_the_copied_topic_pays_for_copies_and_the_relay_does_not_save_them():
+    before, cost = report.of_cluster(MEASURED, Prices()), report.of_cluster(with_copies(MEASURED), Prices())
+    added = [
+        new.per_month["automq"] - old.per_month["automq"] for new, old in zip(cost.topics, before.topics, strict=True)
+    ]
+    assert added == pytest.approx([315.36, 0])
+    assert any("relay does not carry" in note and "$315.36" in note and "for clicks." in note for note in cost.notes)
+
+
+def test_copies_are_priced_before_the_upgrade_turns_them_on():
+    cost = report.of_cluster(with_copies(USAGE, is_enabled=False), Prices())
+    assert cost.bills == report.of_cluster(USAGE, Prices()).bills
+    assert cost.topics[0].copies_per_month == pytest.approx(315.36)
+    assert any("they add $315.36" in note and "automq.durability=zonal" in note for note in cost.notes)
 
 
 def test_measured_bytes_between_zones_replace_the_estimate():
@@ -282,14 +323,18 @@ def priced_clients(**changes):
 
 
 def test_topic_prices_give_each_topics_share_on_every_system():
-    cost = report.of_cluster(USAGE.model_copy(update={"bytes_in_per_s": 17e6}), Prices())
+    cost = report.of_cluster(with_copies(USAGE).model_copy(update={"bytes_in_per_s": 17e6}), Prices())
     for topic in cost.topics:
         used = {
             "stored": topic.stored_bytes / 1e9,
             "ingest": topic.bytes_in_per_s / 1e6,
             "egress": topic.bytes_out_per_s / 1e6,
+            "copies": topic.cross_zone_copy_bytes_per_s / 1e6,
         }
-        shares = {bill.system: sum(used[name] * bill.topic_prices[name].value for name in used) for bill in cost.bills}
+        shares = {
+            bill.system: sum(used[name] * price.value for name, price in bill.topic_prices.items())
+            for bill in cost.bills
+        }
         assert shares == pytest.approx(topic.per_month)
 
 

@@ -16,6 +16,10 @@ def test_a_broker_with_one_partition_too_many_sends_its_bytes_twice(mb_per_s, mo
     assert (traffic(mb_per_s, most).uploads, traffic(mb_per_s, most + 1).uploads) == (1, 2)
 
 
+def test_replicated_partitions_are_uploaded_at_64_mib_so_a_broker_can_copy_only_twelve():
+    assert [traffic(50, count, is_replicated=True).uploads for count in (12, 13)] == [1, 2]
+
+
 @pytest.mark.parametrize(("retention_s", "segment_s", "uploads"), [(HOUR, HOUR, 1), (HOUR, WEEK, 2), (4 * HOUR, 60, 2)])
 def test_records_are_not_merged_if_their_whole_segment_expires_soon(retention_s, segment_s, uploads):
     assert traffic(5, 500, retention_s, segment_s=segment_s).uploads == uploads

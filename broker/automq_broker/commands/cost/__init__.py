@@ -49,10 +49,15 @@ def _batch_bytes(text: str) -> float:
 
 def _share(text: str) -> float:
     share = _quantity({"": 1, "%": 0.01}, "20% or 0.2")(text)
-    if share >= 1:
-        raise click.BadParameter(
-            f"{text!r} is not below 100%. Write a share as 20% or 0.2; the column 'S3 WAL' prices an all-regional cluster"
-        )
+    if share > 1:
+        raise click.BadParameter(f"{text!r} is more than 100%. Write a share as 20% or 0.2")
+    return share
+
+
+def _regional_share(text: str) -> float:
+    share = _share(text)
+    if share == 1:
+        raise click.BadParameter(f"{text!r} is not below 100%. The column 'S3 WAL' prices an all-regional cluster")
     return share
 
 
@@ -62,6 +67,7 @@ Examples:
   automq cost                  the local cluster, from its measured usage
   automq cost --ingest 100MB/s --fan-out 3 --retention 7d --zones 3
   automq cost --ingest 100MB/s --batch-size 1kB --partitions 2000
+  automq cost --ingest 100MB/s --replicated-share 100%
   automq cost --ingest 100MB/s --regional-share 20%
   automq cost --print-prices > prices.toml; automq cost --prices prices.toml
 """
@@ -108,10 +114,16 @@ Examples:
     help="Number of partitions that share the ingest. Default: one per MB/s, and at least 100.",
 )
 @click.option(
-    "--regional-share",
+    "--replicated-share",
     metavar="SHARE",
     type=_share,
-    help="Share of the traffic in regional topics, such as 20%. Adds a cluster with two pools, which is priced first.",
+    help="Share of the traffic in topics with a second copy, such as those with three replicas. Default: 0%.",
+)
+@click.option(
+    "--regional-share",
+    metavar="SHARE",
+    type=_regional_share,
+    help="Share of the traffic on a second pool with an S3 WAL, such as 20%. A cluster with two pools is then priced first.",
 )
 @click.option(
     "--tls/--no-tls",
@@ -136,6 +148,7 @@ def command(
     zones: int,
     batch_size: float | None,
     partitions: int | None,
+    replicated_share: float | None,
     regional_share: float | None,
     tls: bool,
     path: Path | None,
@@ -158,6 +171,8 @@ def command(
         return
     if ingest is None:
         cost = _of_cluster(client, prices if path else None)
+    elif round((replicated_share or 0) + (regional_share or 0), 9) > 1:
+        raise click.UsageError("--replicated-share and --regional-share are more than 100% together")
     else:
         load = described(
             bytes_per_s=ingest,
@@ -167,6 +182,7 @@ def command(
             batch_bytes=batch_size,
             partitions=partitions,
             regional_share=regional_share,
+            replicated_share=replicated_share,
             has_tls=tls,
         )
         cost = report.of_workload(load, prices)
@@ -176,11 +192,20 @@ def command(
 def _of_cluster(client: AdminClient, prices: Prices | None) -> admin.Cost:
     """Return the cost of the running cluster, at the broker's prices unless `prices` is given."""
     source_of = click.get_current_context().get_parameter_source
-    of_workload = ("fan_out", "retention", "zones", "batch_size", "partitions", "regional_share", "tls")
+    of_workload = (
+        "fan_out",
+        "retention",
+        "zones",
+        "batch_size",
+        "partitions",
+        "replicated_share",
+        "regional_share",
+        "tls",
+    )
     if any(source_of(name) is not ParameterSource.DEFAULT for name in of_workload):
         raise click.UsageError(
-            "--batch-size, --fan-out, --partitions, --regional-share, --retention, --tls, --no-tls and --zones describe "
-            "a workload and require --ingest"
+            "--batch-size, --fan-out, --partitions, --regional-share, --replicated-share, --retention, --tls, --no-tls "
+            "and --zones describe a workload and require --ingest"
         )
     try:
         cost = client.send_request(admin.COST, admin.Cost)

@@ -49,6 +49,8 @@ def show_cost(cost: admin.Cost, *, as_json: bool, explain: bool) -> None:
         _show_topics(cost)
     if used is not None and used.zone_traffic is not None:
         _show_zones(cost, used.zone_traffic)
+    if used is not None and used.copies is not None:
+        _show_copies(cost, used.copies)
     for bill in (*cost.bills, *cost.zone_bills, *cost.msk_bills) if explain else ():
         _explain(bill.title, [(f"{line.category}, {line.title}", line.per_month) for line in bill.lines])
     for note in cost.notes:
@@ -122,6 +124,17 @@ def _show_zones(cost: admin.Cost, traffic: admin.ZoneTraffic) -> None:
         for advice, number in numbers.items():
             echo(f"{number}. {advice}")
         echo()
+
+
+def _show_copies(cost: admin.Cost, copies: admin.CopyUsage) -> None:
+    crossing = (each for each in cost.topics if each.cross_zone_copy_bytes_per_s)
+    if topics := sorted(crossing, key=lambda each: -each.cross_zone_copy_bytes_per_s)[:_TOPICS_SHOWN]:
+        title = "copies between zones, by topic" if copies.is_enabled else "copies after the upgrade, by topic"
+        rows = (
+            (each.topic, size_text(each.cross_zone_copy_bytes_per_s), _dollars(each.copies_per_month))
+            for each in topics
+        )
+        print_table("", (title, "per s ", "$ a month "), rows)
 
 
 def _client_row(client: admin.ZoneClientCost) -> tuple[str, ...]:

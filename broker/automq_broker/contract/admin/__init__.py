@@ -81,6 +81,7 @@ from automq_broker.contract.admin.changes import (
 from automq_broker.contract.admin.cost import (
     Bill,
     BillLine,
+    CopyUsage,
     Cost,
     CostCategory,
     CostClaim,
@@ -258,6 +259,7 @@ __all__ = [
     "Configs",
     "ConfigsRequest",
     "Controller",
+    "CopyUsage",
     "Cost",
     "CostCategory",
     "CostClaim",

@@ -66,7 +66,8 @@ class Bill(Answer):
     per_month_figure: Figure
     per_gb_figure: Figure | None
     topic_prices: dict[str, Figure] = Field(
-        description="Monthly cost of a topic per GB `stored`, and per MB/s of `ingest` and of `egress`."
+        description="Monthly cost of a topic per GB `stored`, and per MB/s of `ingest` and of `egress`. A bill with "
+        "copies between zones also has the price of `copies`."
     )
 
 
@@ -77,6 +78,9 @@ class TopicUsage(Answer):
     bytes_in_per_s: float
     bytes_out_per_s: float
     stored_bytes: int
+    cross_zone_copy_bytes_per_s: float = Field(
+        default=0, description="The topic's part of `copies.cross_zone_bytes_per_s` in the cluster's usage."
+    )
 
 
 class TopicCost(TopicUsage):
@@ -88,6 +92,9 @@ class TopicCost(TopicUsage):
     per_month: dict[str, float] = Field(description="Monthly cost by system.")
     by_category: dict[CostCategory, float] = Field(description="Monthly cost in the first bill, by category.")
     per_gb: float | None = Field(description="Cost per GB produced, in the first bill.")
+    copies_per_month: float = Field(
+        default=0, description="Monthly cost of its copies between zones. `per_month` has it only while copies are on."
+    )
 
 
 class ZoneRates(Answer):
@@ -159,6 +166,14 @@ class PoolUsage(Answer):
     bytes_in_per_s: float
 
 
+class CopyUsage(Answer):
+    """The record bytes that leaders send to their followers, or will send once second copies are on."""
+
+    is_enabled: bool = Field(description="False until the upgrade's last step. The bills then exclude these bytes.")
+    bytes_per_s: float
+    cross_zone_bytes_per_s: float = Field(description="The part that goes to followers in another zone.")
+
+
 class Usage(Answer):
     """The measured throughput, stored bytes and S3 request rates of a cluster, on which its cost estimates are based."""
 
@@ -186,6 +201,7 @@ class Usage(Answer):
     regional_pool: PoolUsage | None = Field(
         default=None, description="The brokers with a WAL in the bucket. Null unless other brokers have a WAL on disk."
     )
+    copies: CopyUsage | None = Field(default=None, description="Null if no topic that asks for a copy has traffic.")
 
 
 class CostClaim(Answer):

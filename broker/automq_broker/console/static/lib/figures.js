@@ -6,6 +6,7 @@ const distinct = (inputs) => [...new Map(inputs.map((input) => [input.name, inpu
 export function topicPerMonth(topic, bill) {
   const prices = Object.entries(bill.topic_prices);
   const counted = "measured by the brokers for this topic";
+  const copies = { name: "topic_copies", value: topic.cross_zone_copy_bytes_per_s / 1e6, unit: "MB/s", source: "sent to followers in another zone" };
   return {
     value: topic.per_month[bill.system],
     unit: MONTHLY,
@@ -14,6 +15,7 @@ export function topicPerMonth(topic, bill) {
       { name: "topic_stored", value: topic.stored_bytes / 1e9, unit: "GB", source: "current size of this topic in the bucket" },
       { name: "topic_ingest", value: topic.bytes_in_per_s / 1e6, unit: "MB/s", source: counted },
       { name: "topic_egress", value: topic.bytes_out_per_s / 1e6, unit: "MB/s", source: counted },
+      ...(bill.topic_prices.copies ? [copies] : []),
       ...prices.map(([name, price]) => inputOf(`${name}_price`, price)),
       ...prices.flatMap(([, price]) => price.inputs),
     ]),
