@@ -23,7 +23,9 @@ _NONCE: Final = bytes(12)
 """SAFETY: a key encrypts only one message."""
 
 _RESERVE_BYTES: Final = 256 << 20
-"""The part of the file system that is left for others."""
+_RESERVE_SHARE: Final = 0.15
+_RESERVE_BYTES_MAX: Final = 16 << 30
+"""The part of the file system that is left for others. A kubelet evicts pods once less than 10 % or 15 % is free."""
 
 
 class SpillFiles:
@@ -39,9 +41,10 @@ class SpillFiles:
     def free_bytes(self) -> int:
         """See Spill.free_bytes."""
         try:
-            return shutil.disk_usage(self._directory.parent).free - _RESERVE_BYTES
+            usage = shutil.disk_usage(self._directory.parent)
         except OSError:
             return 0
+        return usage.free - min(_RESERVE_BYTES + int(usage.total * _RESERVE_SHARE), _RESERVE_BYTES_MAX)
 
     async def write(self, pieces: Sequence[Buffer]) -> int:
         """See Spill.write."""

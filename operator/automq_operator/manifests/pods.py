@@ -167,6 +167,7 @@ def volumes(cluster: Cluster) -> list[Manifest]:
     found: list[Manifest] = [
         {"name": "automq-config", **_configuration(cluster)},
         {"name": "automq-secrets", "secret": {"secretName": names.internal_secret(cluster.name), "defaultMode": 0o440}},
+        # A follower spills its copies here. A sizeLimit would evict the pod, where a lack of space only slows its leaders.
         {"name": "automq-data", "emptyDir": {}},
         {"name": "automq-tmp", "emptyDir": {"sizeLimit": "256Mi"}},
     ]

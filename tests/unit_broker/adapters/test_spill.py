@@ -1,6 +1,7 @@
 """Tests a follower's spill files on a real file system."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 from automq_broker.adapters.spill import SpillFiles
@@ -52,3 +53,11 @@ def test_a_start_removes_the_files_of_a_crashed_process_and_reports_an_unusable_
         spill.close()
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize(("total_gib", "free_gib", "room_gib"), [(20, 14, 10.75), (20, 3.25, 0), (1000, 30, 14)])
+def test_the_files_leave_enough_space_that_a_kubelet_evicts_no_pod(
+    tmp_path, monkeypatch, total_gib, free_gib, room_gib
+):
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(total=total_gib << 30, free=free_gib * 2**30))
+    assert SpillFiles(tmp_path / "copies").free_bytes() == room_gib * 2**30
