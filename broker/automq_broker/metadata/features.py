@@ -96,9 +96,12 @@ _ENABLED_BY: Final = {
     (SHARE_VERSION, 1): "share groups",
     (SHARE_VERSION, _DEAD_LETTERS_LEVEL): "dead-letter topics",
     (STREAMS_VERSION, 1): "streams groups",
-    (durability.FEATURE, durability.COPY_LEVEL): "second copies of replicated and internal topics",
     (METADATA_VERSION, CIDR_ACLS_LEVEL): "address ranges in ACLs",
     (METADATA_VERSION, UNREGISTER_CONTROLLER_LEVEL): "the UnregisterController API",
+    (durability.FEATURE, durability.COPY_LEVEL): (
+        "second copies of replicated and internal topics (they cost traffic between zones, which `automq cost` prices; "
+        f"to opt out, {durability.OPT_OUT_OF_COPIES})"
+    ),
 }
 """What users gain from each level, in the words of the cluster's status. Every feature's highest level has an entry."""
 

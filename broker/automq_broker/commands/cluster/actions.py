@@ -223,11 +223,14 @@ def finish_upgrade(client: AdminClient, as_json: bool, yes: bool) -> None:
     """
     cluster = client.send_request(admin.CLUSTER, admin.Cluster)
     raised = ", ".join(f"{name}={level}" for name, level in sorted(cluster.features_available.items()))
+    gained = ", ".join(cluster.features_off)
     if raised and not yes:
-        confirm(f"Raise {raised}? An earlier release that lacks one of these levels cannot start again.")
+        confirm(
+            f"This turns on {gained}. Raise {raised}? An earlier release that lacks one of these levels cannot start again."
+        )
     request = admin.FeaturesRequest(levels=cluster.features_available)
     answer = client.send_request(admin.FEATURES, admin.Features, request)
-    show(answer, as_json, f"Raised {raised}." if raised else "All feature levels are already raised.")
+    show(answer, as_json, f"Raised {raised}. Now on: {gained}." if raised else "All feature levels are already raised.")
 
 
 CHANGES = (

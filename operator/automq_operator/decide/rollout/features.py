@@ -15,4 +15,5 @@ def plan_features(world: World, busy: str | None) -> Plan:
     if busy or not is_rolled_out or not world.features_due:
         return Plan()
     levels = ", ".join(f"{name}={level}" for name, level in world.features_due)
-    return Plan(steps=(RaiseFeatures(levels=world.features_due, reason=f"every broker knows {levels}"),))
+    reason = f"every broker knows {levels}; this turns on {', '.join(world.features_off)}"
+    return Plan(steps=(RaiseFeatures(levels=world.features_due, reason=reason),))

@@ -37,6 +37,8 @@ def test_levels_are_raised_only_after_the_last_broker_has_the_new_release():
         if world.features_available:
             world.run(reconciler, 1, seconds=1.0)
     assert world.features_available == {}
+    (event,) = (each for each in world.api.of("Event") if each["reason"] == "FeaturesUpgraded")
+    assert "this turns on transaction.version" in event["note"]
     assert [each["spec"]["containers"][0]["image"] for each in world.api.of("Pod")] == ["automq/broker:0.2.0"] * 3
 
 
