@@ -116,8 +116,9 @@ spec:
                 - Manual
                 - Automatic
                 description: 'Automatic: after a rollout, the operator raises all feature levels to those of the new release,
-                  and turns on what the last release could not work with. You then cannot roll back. Manual: a rollback remains
-                  possible, and the condition UpgradePending lists what is still off.'
+                  and turns on what the last release could not work with. You then cannot roll back. A level can change the
+                  bill, as second copies do, so read the condition UpgradePending first. Manual: a rollback remains possible,
+                  and the condition UpgradePending lists what is still off.'
                 default: Manual
               brokers:
                 type: object
@@ -155,7 +156,9 @@ spec:
                     default: 3
                   resources:
                     type: object
-                    description: Resource requests and limits of the broker container.
+                    description: Resource requests and limits of the broker container. During a bucket outage, a follower
+                      keeps up to 4.5 GiB of copies on the node's disk. So a limit for ephemeral-storage must be at least
+                      5Gi.
                     default:
                       requests:
                         cpu: 500m
@@ -3408,8 +3411,9 @@ spec:
                 - Manual
                 - Automatic
                 description: 'Automatic: after a rollout, the operator raises all feature levels to those of the new release,
-                  and turns on what the last release could not work with. You then cannot roll back. Manual: a rollback remains
-                  possible, and the condition UpgradePending lists what is still off.'
+                  and turns on what the last release could not work with. You then cannot roll back. A level can change the
+                  bill, as second copies do, so read the condition UpgradePending first. Manual: a rollback remains possible,
+                  and the condition UpgradePending lists what is still off.'
                 default: Manual
               brokers:
                 type: object
@@ -3447,7 +3451,9 @@ spec:
                     default: 3
                   resources:
                     type: object
-                    description: Resource requests and limits of the broker container.
+                    description: Resource requests and limits of the broker container. During a bucket outage, a follower
+                      keeps up to 4.5 GiB of copies on the node's disk. So a limit for ephemeral-storage must be at least
+                      5Gi.
                     default:
                       requests:
                         cpu: 500m

@@ -124,6 +124,7 @@ TOPIC = Resource(
         ("Table", "string", ".status.table.state", 0),
         ("Bad rows", "integer", ".status.table.badRows", 0),
         ("Durability", "string", ".status.durability.effective", 0),
+        ("Copies", "integer", ".status.durability.copies", 0),
         TOPIC_COLUMNS[6],
     ),
     page="""`kubectl explain amqt.spec` shows

@@ -90,6 +90,7 @@ class Gate(StrEnum):
     GROWING = "growing", Report(EventReason.ROLLOUT_WAITING, ROLLOUT_HALTED, "VolumesGrow")
     FORM = "form", Report(EventReason.ROLLOUT_WAITING)
     MOVING = "moving", Report(EventReason.ROLLOUT_WAITING)
+    NO_FOLLOWER = "no follower", Report(EventReason.ROLLOUT_WAITING)
     OLD_FORM = "old form", Report(EventReason.ROLLOUT_WAITING, _CONFIG_NOT_APPLIED, "AfterRollout")
 
     # Scaling

@@ -283,15 +283,34 @@ class TopicTableStatus(_Part):
     """Number of rows whose record could not be decoded. Their column `_error` has the cause."""
 
 
+class FollowerStatus(_Part):
+    """The broker that holds the second copy of a leader's newest records."""
+
+    leader: int
+    """The leader's broker id."""
+    leader_zone: str = ""
+    """The leader's zone."""
+    follower: int | None = None
+    """The follower's broker id. Absent while the leader has no follower."""
+    follower_zone: str = ""
+    """The follower's zone."""
+
+
 class TopicDurabilityStatus(_Part):
     """Whether a topic's acknowledged records survive the loss of a zone."""
 
     wanted: str
     """zonal or regional: the topic's `automq.durability`, or else the cluster's default."""
     effective: str
-    """The durability that the topic has now. It is regional once no partition is open on a zonal WAL."""
+    """The durability that the topic has now. It is regional if the topic is regional or copied, and each partition is on
+    a regional WAL or has a follower in another zone.
+    """
     partitions_pending: int = 0
-    """Number of partitions on brokers with the other durability."""
+    """Number of partitions that must still move to another broker, or be reopened with a follower."""
+    copies: int | None = None
+    """Number of copies that a new record has until its upload, in the partition with the fewest: 1 or 2."""
+    followers: list[FollowerStatus] | None = None
+    """The followers of up to six of the topic's leaders, the least protected first. Absent unless the topic is copied."""
 
 
 class TrashedTopicStatus(_Part):

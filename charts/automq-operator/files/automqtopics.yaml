@@ -59,9 +59,11 @@ spec:
                   gets the brokers' `num.partitions`, and an existing topic keeps its count.
               config:
                 type: object
-                description: Topic configs, as in `kafka-configs --entity-type topics`, given as strings, numbers, booleans
+                description: 'Topic configs, as in `kafka-configs --entity-type topics`, given as strings, numbers, booleans
                   or lists. The operator reverts changes that clients make to these configs. It leaves other configs alone
-                  and lists them in status.otherConfig.
+                  and lists them in status.otherConfig. For a second copy in another zone, set `min.insync.replicas: 2` or
+                  `automq.durability: regional`. A new topic gets the brokers'' `default.replication.factor`, so a value of
+                  2 or more there also copies it.'
                 default: {}
                 additionalProperties:
                   x-kubernetes-preserve-unknown-fields: true
@@ -124,11 +126,37 @@ spec:
                     description: 'zonal or regional: the topic''s `automq.durability`, or else the cluster''s default.'
                   effective:
                     type: string
-                    description: The durability that the topic has now. It is regional once no partition is open on a zonal
-                      WAL.
+                    description: The durability that the topic has now. It is regional if the topic is regional or copied,
+                      and each partition is on a regional WAL or has a follower in another zone.
                   partitionsPending:
                     type: integer
-                    description: Number of partitions on brokers with the other durability.
+                    description: Number of partitions that must still move to another broker, or be reopened with a follower.
+                  copies:
+                    type: integer
+                    description: 'Number of copies that a new record has until its upload, in the partition with the fewest:
+                      1 or 2.'
+                  followers:
+                    type: array
+                    description: The followers of up to six of the topic's leaders, the least protected first. Absent unless
+                      the topic is copied.
+                    items:
+                      type: object
+                      description: The broker that holds the second copy of a leader's newest records.
+                      properties:
+                        leader:
+                          type: integer
+                          description: The leader's broker id.
+                        leaderZone:
+                          type: string
+                          description: The leader's zone.
+                        follower:
+                          type: integer
+                          description: The follower's broker id. Absent while the leader has no follower.
+                        followerZone:
+                          type: string
+                          description: The follower's zone.
+                      required:
+                      - leader
                 required:
                 - wanted
                 - effective
@@ -272,6 +300,10 @@ spec:
     - name: Durability
       type: string
       jsonPath: .status.durability.effective
+      priority: 0
+    - name: Copies
+      type: integer
+      jsonPath: .status.durability.copies
       priority: 0
     - name: Message
       type: string
@@ -317,9 +349,11 @@ spec:
                   gets the brokers' `num.partitions`, and an existing topic keeps its count.
               config:
                 type: object
-                description: Topic configs, as in `kafka-configs --entity-type topics`, given as strings, numbers, booleans
+                description: 'Topic configs, as in `kafka-configs --entity-type topics`, given as strings, numbers, booleans
                   or lists. The operator reverts changes that clients make to these configs. It leaves other configs alone
-                  and lists them in status.otherConfig.
+                  and lists them in status.otherConfig. For a second copy in another zone, set `min.insync.replicas: 2` or
+                  `automq.durability: regional`. A new topic gets the brokers'' `default.replication.factor`, so a value of
+                  2 or more there also copies it.'
                 default: {}
                 additionalProperties:
                   x-kubernetes-preserve-unknown-fields: true
@@ -382,11 +416,37 @@ spec:
                     description: 'zonal or regional: the topic''s `automq.durability`, or else the cluster''s default.'
                   effective:
                     type: string
-                    description: The durability that the topic has now. It is regional once no partition is open on a zonal
-                      WAL.
+                    description: The durability that the topic has now. It is regional if the topic is regional or copied,
+                      and each partition is on a regional WAL or has a follower in another zone.
                   partitionsPending:
                     type: integer
-                    description: Number of partitions on brokers with the other durability.
+                    description: Number of partitions that must still move to another broker, or be reopened with a follower.
+                  copies:
+                    type: integer
+                    description: 'Number of copies that a new record has until its upload, in the partition with the fewest:
+                      1 or 2.'
+                  followers:
+                    type: array
+                    description: The followers of up to six of the topic's leaders, the least protected first. Absent unless
+                      the topic is copied.
+                    items:
+                      type: object
+                      description: The broker that holds the second copy of a leader's newest records.
+                      properties:
+                        leader:
+                          type: integer
+                          description: The leader's broker id.
+                        leaderZone:
+                          type: string
+                          description: The leader's zone.
+                        follower:
+                          type: integer
+                          description: The follower's broker id. Absent while the leader has no follower.
+                        followerZone:
+                          type: string
+                          description: The follower's zone.
+                      required:
+                      - leader
                 required:
                 - wanted
                 - effective
@@ -530,6 +590,10 @@ spec:
     - name: Durability
       type: string
       jsonPath: .status.durability.effective
+      priority: 0
+    - name: Copies
+      type: integer
+      jsonPath: .status.durability.copies
       priority: 0
     - name: Message
       type: string

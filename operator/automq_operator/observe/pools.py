@@ -77,7 +77,10 @@ def _why_needed(world: World, node_ids: set[int]) -> str:
     brokers = [each for each in world.brokers if each.node_id in node_ids]
     keeps = f"the {names.pool_of(min(node_ids))} pool keeps its brokers"
     if world.durability and world.durability.is_regional_needed and any(each.is_regional for each in brokers):
-        advice = "make those topics and the default durability zonal, or give the pool replicas again"
+        advice = (
+            "run the other pool in two zones and finish the upgrade, make those topics and the default durability zonal, "
+            "or give the pool replicas again"
+        )
         return f"RegionalTopics: {keeps}, because regional topics need them; {advice}"
     active = {each.node_id for each in world.brokers if each.status is Status.ACTIVE}
     is_replaced = bool(world.slots) and all(slot.node_id in active for slot in world.slots)
@@ -111,7 +114,8 @@ def _premature(cluster: Cluster, metadata: Metadata | None) -> list[str]:
     given = cluster.spec.brokers.config
     if metadata is None or not is_durability_enabled(metadata):
         return [name for name in _CONFIGS if name in given]
-    if any(each.durability is durability.Durability.REGIONAL for each in metadata.brokers):
+    has_regional_broker = any(each.durability is durability.Durability.REGIONAL for each in metadata.brokers)
+    if has_regional_broker or metadata.cluster.durability.copies_across_zones:
         return []
     return [name for name in _CONFIGS if given.get(name) == durability.Durability.REGIONAL]
 
@@ -129,5 +133,8 @@ def problem(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> 
             f"its StatefulSets, which have the label {names.POOL_LABEL}={Pool.SECOND}"
         )
     if early := _premature(cluster, metadata):
-        return f"NoRegionalBrokers: {early[0]}=regional waits for a broker with wal.type S3 or regional volumes"
+        return (
+            f"NoRegionalBrokers: {early[0]}=regional waits for brokers in two zones and a finished upgrade, or for a "
+            "broker with wal.type S3 or regional volumes"
+        )
     return ""

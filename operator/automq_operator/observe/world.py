@@ -315,6 +315,8 @@ def _durability(metadata: Metadata | None) -> Durability | None:
         default=reported.default.value,
         is_regional_needed=reported.is_regional_needed,
         only_zonal=tuple(reported.only_zonal),
+        copies_across_zones=reported.copies_across_zones,
+        without_follower=tuple(each.leader for each in reported.followers if each.follower is None),
     )
 
 

@@ -112,7 +112,11 @@ class Brokers(Part):
     while secondPool has brokers.
     """
     resources: Resources = {"requests": {"cpu": "500m", "memory": "2Gi"}, "limits": {"memory": "2Gi"}}
-    """Resource requests and limits of the broker container."""
+    """Resource requests and limits of the broker container.
+
+    During a bucket outage, a follower keeps up to 4.5 GiB of copies on the node's disk. So a limit for ephemeral-storage
+    must be at least 5Gi.
+    """
     batch_bytes: Annotated[int, Field(ge=61, le=1 << 30)] | None = None
     """Mean size of the producers' record batches, in bytes. Smaller batches need more CPU.
 

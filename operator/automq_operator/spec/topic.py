@@ -49,6 +49,9 @@ class AutoMQTopicSpec(Part):
 
     The operator reverts changes that clients make to these configs. It leaves other configs alone and lists them in
     status.otherConfig.
+
+    For a second copy in another zone, set `min.insync.replicas: 2` or `automq.durability: regional`. A new topic gets the
+    brokers' `default.replication.factor`, so a value of 2 or more there also copies it.
     """
     deletion_policy: Literal["Retain", "Delete"] = "Retain"
     """What happens to the topic when the resource is deleted.

@@ -116,6 +116,8 @@ class KubeWorld:
     is_durability_enabled: bool = True
     has_regional_topics: bool = False
     """Whether some topic sets automq.durability=regional."""
+    copies_across_zones: bool = False
+    """Whether brokers with a disk report that they copy topics to another zone."""
     scalings: list[tuple[int, int, str]] | None = field(default_factory=list)
     """The scaling reports that brokers received, or None for brokers that refuse them."""
     readiness_reports: list[Object] = field(default_factory=list)
@@ -493,7 +495,7 @@ class KubeWorld:
     def is_regional_needed(self) -> bool:
         """Whether some topic must stay on regional brokers."""
         is_default = self.configs.get(durability.DEFAULT_CONFIG) == "regional"
-        return self.is_durability_enabled and (self.has_regional_topics or is_default)
+        return self.is_durability_enabled and (self.has_regional_topics or is_default) and not self.copies_across_zones
 
     def is_last_regional(self, broker: Node) -> bool:
         """Whether the broker has regional partitions that no other broker can take."""
@@ -588,6 +590,7 @@ class Brokers:
             internal={},
             only_zonal=() if has_pool else ("__consumer_offsets",),
             is_regional_needed=world.is_regional_needed,
+            copies_across_zones=world.copies_across_zones,
         )
 
     async def read(self, node_id: int, call: admin.Call, model: type[A], **query: str | int) -> A:
@@ -713,7 +716,9 @@ class Brokers:
             raise RefusedError(f"{self.world.refuses}: not an integer")
         if (default := question.set.get(durability.DEFAULT_CONFIG)) is not None:
             has_pool = any(each.is_regional for each in self.world.brokers.values())
-            if not self.world.is_durability_enabled or (default == "regional" and not has_pool):
+            if not self.world.is_durability_enabled or (
+                default == "regional" and not (has_pool or self.world.copies_across_zones)
+            ):
                 self.world.harmed.append("a default durability that the brokers refuse")
         kept = {key: value for key, value in self.world.configs.items() if key not in question.unset}
         self.world.configs = kept | question.set

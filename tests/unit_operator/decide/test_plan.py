@@ -20,7 +20,7 @@ from automq_operator.steps import (
     UncordonBroker,
     node_of,
 )
-from automq_operator.world import Instance, InstanceState, Load, Slot, Status, Volume, World
+from automq_operator.world import Durability, Instance, InstanceState, Load, Slot, Status, Volume, World
 from fakes.kubernetes.fake_cluster import FakeCluster
 
 LOCAL = FailoverPolicy(restart_grace_s=0)
@@ -39,6 +39,20 @@ def turn(fake: FakeCluster, policy: Policy = POLICY) -> Plan:
 
 def run(fake: FakeCluster, turns: int = 60) -> list[Step]:
     return [step for _ in range(turns) for step in turn(fake).steps]
+
+
+def test_a_rollout_waits_while_another_leader_has_no_follower() -> None:
+    fake = FakeCluster.of(3)
+    fake.revision = "r2"
+
+    def planned(*without_follower: int) -> Plan:
+        durability = Durability(default="zonal", without_follower=without_follower)
+        return plan(replace(fake.world(), durability=durability), fake.now, POLICY)
+
+    assert [node_of(step) for step in (*planned().steps, *planned(2).steps)] == [2, 2]
+    assert (planned(3).steps, [each.gate for each in planned(3).deferrals]) == ((), ["no follower"])
+    fake.instances[2] = replace(fake.instances[2], wants_restart=True)
+    assert [node_of(step) for step in planned(3).steps] == [2]
 
 
 def test_unwanted_broker_is_drained_before_it_is_stopped() -> None:

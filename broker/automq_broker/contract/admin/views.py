@@ -111,6 +111,10 @@ class ClusterDurability(Answer):
         default=False,
         description="Whether the cluster has both kinds of brokers, and a topic or a default needs the regional ones.",
     )
+    copies_across_zones: bool = Field(
+        default=False,
+        description="Whether topics can be regional without regional brokers: copies are on, and disks are in two zones.",
+    )
     followers: tuple[Follower, ...] = Field(
         default=(), description="The follower of each broker that has chosen one since it started, by leader."
     )

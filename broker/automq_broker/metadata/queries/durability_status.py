@@ -116,14 +116,14 @@ def of_cluster(state: StateTables) -> ClusterDurability:
     policy = Policy(state)
     names = [*INTERNAL_TOPICS, *([schemas_topic.SCHEMAS_TOPIC] if schemas_topic.is_on(state) else ())]
     internal = {name: finish(of_topic(state, name, policy)) for name in names if name in state.topic_ids}
+    across_zones = _zonal_pool_copies_across_zones(state, policy)
     return ClusterDurability(
         is_enabled=True,
         default=policy.default,
         internal=internal,
         only_zonal=tuple(name for name, each in internal.items() if each.effective is Durability.ZONAL),
-        is_regional_needed=policy.is_mixed
-        and not _zonal_pool_copies_across_zones(state, policy)
-        and _is_regional_configured(state, policy),
+        is_regional_needed=policy.is_mixed and not across_zones and _is_regional_configured(state, policy),
+        copies_across_zones=across_zones,
         followers=tuple(
             _row(node, copies.follower_of(state, node))
             for _, node in sorted(state.nodes.items())

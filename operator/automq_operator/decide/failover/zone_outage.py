@@ -73,7 +73,7 @@ def _outage(world: World, zone: str, brokers: Sequence[Broker]) -> ZoneOutage:
     affected = f"{_named(brokers)} {'is' if len(brokers) == 1 else 'are'} down"
     if not offline:
         reason, effect = "PartitionsServed", "other zones serve all partitions"
-        has_kept = any(each.is_wal_given_up or not world.can_leave_zone(each.node_id) for each in brokers)
+        has_kept = any(each.is_wal_given_up for each in brokers)
         choices = _return_after_loss(zone) if has_kept else "They start again when the zone returns"
     else:
         effect = f"{offline} of {max(world.partitions, offline)} partitions are offline{_coordinators(world, brokers)}"
@@ -121,6 +121,7 @@ _NEEDS_PROOF: Final = _Outlook(
 _NEEDS_REGIONAL_BROKER: Final = _Outlook(
     False, "No record is lost, but regional topics wait for a regional broker. Start one in another zone"
 )
+_COPIES_ARE_SAFE: Final = "A partition with a copy in another zone loses no record, whatever you decide"
 
 
 def _outlook(world: World, zone: str, broker: Broker) -> _Outlook:
@@ -135,7 +136,9 @@ def _outlook(world: World, zone: str, broker: Broker) -> _Outlook:
         return _MOVE_AWAY if is_proven or world.needs_no_proof(node_id) else _NEEDS_PROOF
     if zone not in world.zones_without_hosts and world.needs_no_proof(node_id):
         return _MOVE
-    return _Outlook(False, _choices_with_disks(world, "ID" if broker.is_regional else f"--zone {zone}"))
+    choices = _choices_with_disks(world, "ID" if broker.is_regional else f"--zone {zone}")
+    has_copies = world.durability is not None and world.durability.copies_across_zones and not broker.is_regional
+    return _Outlook(False, f"{_COPIES_ARE_SAFE}. {choices}" if has_copies else choices)
 
 
 def _has_regional_broker(world: World) -> bool:

@@ -193,6 +193,18 @@ def _why_moving(restart: Restart) -> str:
     return f"{moving} partitions are moving; the rollout waits another {left_s:.0f} s at most"
 
 
+def _why_follower_missing(restart: Restart) -> str:
+    """Wait until every other leader has a second copy again. The next restart leaves it fewer brokers to choose from."""
+    durability = restart.world.durability
+    alone = [each for each in (durability.without_follower if durability else ()) if each != restart.node_id]
+    if not alone:
+        return ""
+    return (
+        f"broker {alone[0]} has no follower; to restart broker {restart.node_id} anyway, annotate its pod with "
+        f"{names.RESTART_BROKER}=true"
+    )
+
+
 def _left_s(limit_s: float, since: float | None, now: float) -> float:
     return limit_s if since is None else limit_s - elapsed(since, now)
 
@@ -347,6 +359,7 @@ GATES: Final = (
     RestartGate(Gate.VOLUME_DELETED, ROLLING, _why_cannot_drain),
     RestartGate(Gate.MOVING, ROLLING, _why_moving, is_open_once_begun=True, blocks_scaling=True),
     RestartGate(Gate.WINDOW, ROLLING, _why_window_closed, is_open_once_begun=True, on_halt=OnHalt.FORGET),
+    RestartGate(Gate.NO_FOLLOWER, ROLLING, _why_follower_missing, bypassed_by=RestartReason.MANUAL),
     RestartGate(Gate.LOG_AT_STAKE, STALLED, _why_wal_at_risk),
     RestartGate(Gate.NOT_READY, STALLED, _why_start_may_succeed),
     RestartGate(Gate.NOT_READY, STALLED, _why_another_goes_first),

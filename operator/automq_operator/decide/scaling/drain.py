@@ -328,9 +328,14 @@ def can_move_partitions(world: World, node_id: int) -> bool:
 def _can_take(world: World, target: Broker, drained: Broker) -> bool:
     """Whether the target's WAL is durable enough for the drained broker's partitions.
 
-    SAFETY: a regional broker is drained to disks only when it is removed. A restart must not make the offsets and the
-    transaction state zonal for a while.
+    SAFETY: unless the disks have copies in another zone, a regional broker is drained to them only when it is removed.
+    A restart must not make the offsets and the transaction state zonal for a while.
     """
-    if world.durability is None or target.is_regional or not drained.is_regional:
+    if (
+        world.durability is None
+        or target.is_regional
+        or not drained.is_regional
+        or world.durability.copies_across_zones
+    ):
         return True
     return not world.is_wanted(drained.node_id) and not world.durability.is_regional_needed

@@ -400,7 +400,7 @@ class TopicReconciler(EntityReconciler):
         own = {
             name for name, value in configs.items() if name in entity.configured or entity.configs.get(name) == value
         }
-        durability = topic and topic.durability
+        durability = topic.durability if topic is not None else None
         status = AutoMQTopicStatus(
             observed_generation=resource["metadata"].get("generation"),
             topic_name=entity.topic,
@@ -409,13 +409,18 @@ class TopicReconciler(EntityReconciler):
             cluster_id=cluster_id if topic_id is not None else "",
             config=sorted(own),
             other_config=sorted(configs.keys() - own),
-            durability=TopicDurabilityStatus(**durability.model_dump(mode="json")) if durability else None,
+            durability=_durability_status(durability) if durability else None,
             trash=trash.status or None,
             restore=trash.restore,
             held_since=trash.held_since if topic is not None else None,
         )
         reported = status.model_dump(mode="json", by_alias=True, exclude_none=True, exclude={"conditions"})
         return reported | {"conditions": self.entities.condition(resource, verdict)}
+
+
+def _durability_status(found: admin.TopicDurability) -> TopicDurabilityStatus:
+    fields = found.model_dump(mode="json")
+    return TopicDurabilityStatus(**fields | {"followers": fields["followers"] or None})
 
 
 def _table_status(resource: Object, topic: str, reported: Mapping[str, admin.Table] | None) -> Object:

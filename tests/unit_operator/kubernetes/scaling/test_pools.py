@@ -47,6 +47,16 @@ def claims(world: KubeWorld) -> list[str]:
     return sorted(each["metadata"]["name"] for each in world.api.of("PersistentVolumeClaim"))
 
 
+def test_copies_across_zones_replace_a_regional_pool() -> None:
+    world, reconciler = running(secondPool=None)
+    world.change(brokers={"replicas": 2, "config": {DEFAULT: "regional"}})
+    settle(world, reconciler)
+    assert (world.condition("PoolBlocked")["reason"], world.configs.get(DEFAULT)) == ("NoRegionalBrokers", None)
+    world.copies_across_zones = True
+    settle(world, reconciler)
+    assert (world.condition("PoolBlocked"), world.configs[DEFAULT]) == ({}, "regional")
+
+
 def test_adding_a_pool_restarts_nothing() -> None:
     world, reconciler = running(secondPool=None)
     assert "secondPool" not in world.status
