@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from unittest import mock
 from urllib.parse import parse_qs, urlsplit
 
-from automq_broker.contract import admin
+from automq_broker.contract import admin, durability
 from fakes.processes.child_process import ChildProcess, free_ports, wait_until
 from fakes.processes.zoned_cluster import ZONES
 
@@ -65,7 +65,7 @@ def zone_distance(bench: Bench, routes: Mapping[int, int]) -> Iterator[None]:
 
 @contextmanager
 def three_zones(bench: Bench, settings: Mapping[str, str]) -> Iterator[ThreeZones]:
-    """Start the cluster, and kill it at the end."""
+    """Start the cluster with second copies, and kill it at the end."""
     given = {**settings, **bench.settings}
     with (
         delayed_s3(bench.new_directory()) as uri_of,
@@ -85,4 +85,6 @@ def three_zones(bench: Bench, settings: Mapping[str, str]) -> Iterator[ThreeZone
             zones = ThreeZones(cluster=cluster, bucket_port=int(endpoint.rpartition(":")[2]), inter_broker_ports=ports)
             for node_id, broker in zip(NODE_IDS, cluster.brokers, strict=True):
                 zones.process(node_id).wait_ready(broker.is_ready, 120)
+            levels = admin.FeaturesRequest(levels={durability.FEATURE: durability.COPY_LEVEL})
+            cluster.api(1).send_request(admin.FEATURES, admin.Features, levels)
             yield zones

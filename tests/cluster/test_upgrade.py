@@ -75,7 +75,7 @@ class Cluster:
         kafka = KafkaAdmin({"bootstrap.servers": self.bootstrap})
         for topic in kafka.list_topics(timeout=30).topics.keys() - INTERNAL_TOPICS:
             self.topic_command("configs", topic, "--set", "min.insync.replicas=2")
-        self.admin_command("cluster", "finish-upgrade", "--yes")
+        self.admin_command("cluster", "finish-upgrade", "--second-copies", "--yes")
         for each in self.brokers:
             wait_until(lambda each=each: "follower chosen" in each.process.log(), 60, "every broker has a follower")
         wait_until(self.is_settled, 60, "the partitions are open again")

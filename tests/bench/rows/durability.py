@@ -2,8 +2,7 @@
 change of durability.
 
 Each round measures three brokers with a disk WAL, adds two with a WAL in the bucket, and measures again. The bucket is
-`delayed_s3`. The records of all clients go to a zonal topic, so only the internal topics change their WAL. Without the pool,
-they are copied to a follower.
+`delayed_s3`. The records of all clients go to a zonal topic, so only the internal topics change their WAL.
 """
 
 import os
