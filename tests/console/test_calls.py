@@ -98,8 +98,8 @@ def test_topic_configs_are_described_and_those_without_effect_are_marked(world: 
     configs = visit.ask("configs", topic=world.topic())["configs"]
     assert all(row["description"] for row in configs)
     without_effect = {row["name"] for row in configs if not row["has_effect"]}
-    assert {"min.insync.replicas", "remote.storage.enable", "local.retention.ms", "preallocate"} <= without_effect
-    assert not {"retention.ms", "cleanup.policy", "segment.bytes"} & without_effect
+    assert {"remote.storage.enable", "local.retention.ms", "preallocate"} <= without_effect
+    assert not {"retention.ms", "cleanup.policy", "segment.bytes", "min.insync.replicas"} & without_effect
 
 
 def test_broker_configs_have_their_source_and_no_sensitive_value(visit: Visit) -> None:

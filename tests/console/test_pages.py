@@ -347,9 +347,9 @@ def test_configs_have_units_and_each_broker_shows_its_own(page: Page, up: UpProc
         "max.compaction.lag.ms": "No limit",
     }.items():
         expect(row(name)).to_contain_text(readable)
-    expect(row("min.insync.replicas")).to_have_count(0)
+    expect(row("preallocate")).to_have_count(0)
     page.get_by_label("Show configs that have no effect").check()
-    expect(row("min.insync.replicas")).to_contain_text("No effect")
+    expect(row("preallocate")).to_contain_text("No effect")
     for node_id, rack in ((1, "a"), (3, "b")):
         page.get_by_role("link", name="Brokers").click()
         page.get_by_role("link", name=f"Broker {node_id}").click()

@@ -73,6 +73,10 @@ WITH_TRASH_AND_POINTS = {
 }
 """Metrics that move after a topic is deleted and a restore point is taken: see the last test."""
 
+WITH_COPIES = {metric.name for metric in METRICS if metric.name.startswith(("automq_copy_", "automq_topic_copies"))}
+WITH_COPIES.add("automq_copy_confirmation_seconds_count")
+"""Seen with a follower: see tests/unit_broker/admin/test_copy_reports.py and tests/commands/test_durability.py."""
+
 WITH_RELAYS = {metric.name for metric in METRICS if metric.name.startswith("automq_relay")}
 """Seen with relays: see tests/process/test_relay.py and tests/unit_broker/relay/test_addresses.py."""
 
@@ -191,7 +195,7 @@ def test_a_load_moves_every_metric_that_does_not_need_a_fault(tmp_path: Path) ->
         wait_until(lambda: "automq_cpu_share_seconds_total" in moved.names, 20, "utilisation is measured")
     broker.stop()
     elsewhere = IN_OUTAGE | WITH_LOST_OBJECT | WITH_COMPACTION | IN_CLUSTER | AFTER_A_DEATH | WITH_LINKS | set(RARE)
-    elsewhere |= WITH_RELAYS | WITH_ZONES | WITH_SCHEMAS | WITH_TRASH_AND_POINTS
+    elsewhere |= WITH_RELAYS | WITH_ZONES | WITH_SCHEMAS | WITH_TRASH_AND_POINTS | WITH_COPIES
     assert {sample_name(metric) for metric in METRICS} - elsewhere - WITH_SHARE_GROUPS - moved.names == set()
 
 

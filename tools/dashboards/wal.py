@@ -52,10 +52,13 @@ LOG_PAGE = Dashboard(
                 each_broker("Sent to followers", "Bps", rate("automq_copy_sent_bytes_total", "pod")),
                 each_broker("Bytes waiting for their copy", "bytes", "automq_copy_waiting_bytes{$selector}"),
                 Panel("Held as a follower", "bytes", (("automq_copy_held_bytes{$selector}", "{{pod}} {{place}}"),)),
-                each_broker(
+                Panel(
                     "Protection: 0 none, 1 a broker's loss, 2 a zone's",
                     "none",
-                    "automq_copy_protection{$selector} and automq_copy_partitions{$selector} > 0",
+                    (
+                        ("automq_copy_protection{$selector}", "{{pod}}"),
+                        ("automq_copy_protection_wanted{$selector}", "{{pod}} wanted"),
+                    ),
                 ),
                 Panel(
                     "Refused batches, follower changes and takeovers",
