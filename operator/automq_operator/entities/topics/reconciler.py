@@ -420,7 +420,8 @@ class TopicReconciler(EntityReconciler):
 
 def _durability_status(found: admin.TopicDurability) -> TopicDurabilityStatus:
     fields = found.model_dump(mode="json")
-    return TopicDurabilityStatus(**fields | {"followers": fields["followers"] or None})
+    fields["followers"] = fields["followers"] or None
+    return TopicDurabilityStatus(**fields)
 
 
 def _table_status(resource: Object, topic: str, reported: Mapping[str, admin.Table] | None) -> Object:
