@@ -263,7 +263,7 @@ def test_only_the_copied_topic_pays_for_copies_and_the_relay_does_not_save_them(
     assert any("relay does not carry" in note and "$315.36" in note and "for clicks." in note for note in cost.notes)
 
 
-def test_copies_are_priced_before_the_upgrade_turns_them_on():
+def test_copies_are_priced_before_they_are_turned_on():
     cost = report.of_cluster(with_copies(USAGE, is_enabled=False), Prices())
     assert cost.bills == report.of_cluster(USAGE, Prices()).bills
     assert cost.topics[0].copies_per_month == pytest.approx(315.36)
