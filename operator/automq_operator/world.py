@@ -119,8 +119,6 @@ class Instance:
     """Whether the instance has exited and the platform restarts it in place, with backoff."""
     cannot_start: str = ""
     """The platform's message, reason first, if the instance never began to run, for example for lack of its image."""
-    is_being_created: bool = False
-    """Whether the instance has a host, but its process has not started yet, for example for lack of its volume."""
     initializing_since: float | None = None
     """Since when the instance waits for an init container. If that fails, `cannot_start` has the error."""
     reachable_since: float | None = None
@@ -287,8 +285,6 @@ class Volume:
 
     It can never be attached again, and is not replaced while the PVC exists.
     """
-    is_not_found: bool = False
-    """Whether the last attach failed because the CSI driver does not know the disk, or the host."""
     has_disk: bool = True
     """Whether the PVC is bound. An unbound PVC holds nothing."""
     disk: str = ""
@@ -624,19 +620,12 @@ class World:
     def needs_no_proof(self, node_id: int) -> bool:
         """Whether silence is enough to take over the broker's WAL, because the takeover locks out the old process.
 
-        SAFETY: not for a deleted volume that may hold records, because it would disappear with the broker's pod.
+        SAFETY: not for a deleted volume, which would disappear with the broker's pod.
         """
         volume = self.volume(node_id)
-        if volume is None or (volume.is_going and not self.is_wal_unneeded(node_id)):
+        if volume is None or volume.is_going:
             return False
         return volume.is_in_bucket or (self.is_unattended and volume.is_exclusive)
-
-    def is_wal_unneeded(self, node_id: int) -> bool:
-        """Whether the broker does not serve and has no open partition, for example because its follower took them all."""
-        broker = self.broker(node_id)
-        if broker is None or self.cluster_mismatch:
-            return False
-        return broker.status not in (Status.ACTIVE, Status.RECOVERING) and not broker.partitions_open
 
     def serves_without_kubelet(self, node_id: int) -> bool:
         """Whether the broker's host is not ready, but the broker is active and would be taken over if it fell silent."""

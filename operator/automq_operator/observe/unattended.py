@@ -74,18 +74,11 @@ class HostProofs:
         self._is_deleting = _is_deleted(snapshot.resource)
         self._exclusive: set[int] = set()
         if snapshot.stale_leases:
-            # SAFETY: a deleted PVC or PV would disappear with the pod that uses it, so it must hold no record.
-            deleted = {each["spec"].get("volumeName") for each in snapshot.claims if _is_deleted(each)}
-            deleted |= {each["metadata"]["name"] for each in snapshot.volumes or () if _is_deleted(each)}
-            exclusive = {each["metadata"]["name"] for each in snapshot.volumes or () if is_exclusive(each)}
-            empty = {
-                each.node_id for each in self._brokers.values() if not each.partitions_open and not snapshot.astray
-            }
-            self._exclusive = {
-                node_id
-                for node_id, volume in _bound(snapshot).items()
-                if volume in exclusive and (volume not in deleted or node_id in empty)
-            }
+            # SAFETY: a deleted PVC or PV would disappear with the pod that uses it.
+            kept = {each["spec"].get("volumeName") for each in snapshot.claims if not _is_deleted(each)}
+            exclusive = (each for each in snapshot.volumes or () if is_exclusive(each) and not _is_deleted(each))
+            volumes = kept & {each["metadata"]["name"] for each in exclusive}
+            self._exclusive = {node_id for node_id, volume in _bound(snapshot).items() if volume in volumes}
 
     def for_pod(self, node_id: int) -> Mapping[str, Proof]:
         """Return the proofs for a broker's pod. A broker that has an epoch keeps its pod until the takeover is granted."""

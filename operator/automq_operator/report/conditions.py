@@ -297,8 +297,8 @@ def _losing_volumes(world: World) -> dict[str, ConditionValue]:
     if disks := ", ".join(f"{each.deleted_disk} (broker {each.node_id})" for each in going if each.deleted_disk):
         message = (
             f"the PersistentVolumes {disks} were deleted and cannot be attached again. Running brokers are "
-            "drained and get new volumes. If the broker is the only one, or is not running and still has open "
-            "partitions, see the runbook AutoMQVolumeDeleted"
+            "drained and get new volumes. If the broker is the only one or is not running, see the runbook "
+            "AutoMQVolumeDeleted"
         )
         return {"VolumeDeleted": ConditionValue("VolumeDeleted", True, "PersistentVolumeDeleted", message)}
     names = ", ".join(each.name for each in going)

@@ -54,8 +54,6 @@ class Controllers:
     """How long the attacher's finalizer keeps an attachment that was deleted, or that was forced from a hung node."""
     attach_s: float = 0.0
     """How long a pod waits for a new attachment."""
-    destroyed: set[str] = field(default_factory=set)
-    """PVs whose disk no longer exists, so that no new attachment succeeds."""
     full: set[str] = field(default_factory=set)
     """Nodes without room for one more pod."""
     tight: set[str] = field(default_factory=set)
@@ -518,9 +516,7 @@ class Controllers:
                 spec = {"attacher": "ebs.csi.aws.com", "nodeName": node, "source": {"persistentVolumeName": volume}}
                 metadata = {"name": f"csi-{volume}-{node}"}
                 kind = {"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment"}
-                error = {"message": f"rpc error: code = NotFound desc = no volume vol-{volume}"}
-                status = {"attached": False, "attachError": error} if volume in self.destroyed else {"attached": True}
-                self.api.put({**kind, "metadata": metadata, "spec": spec, "status": status})
+                self.api.put({**kind, "metadata": metadata, "spec": spec, "status": {"attached": True}})
         for node in self.api.of("Node"):
             if self._is_up(name := node["metadata"]["name"]):
                 node["status"]["volumesInUse"] = [self._entry(each) for each in wanted if wanted[each] == name]
@@ -675,7 +671,6 @@ class Controllers:
         name = claim["spec"].get("volumeName") if claim else None
         return not self._has_claim(pod) or any(
             (each["spec"]["nodeName"], each["spec"]["source"]["persistentVolumeName"]) == (node, name)
-            and "attachError" not in each.get("status", {})
             and (not self.attach_s or self.api.now - seconds(each["metadata"]["creationTimestamp"]) >= self.attach_s)
             for each in self.api.of("VolumeAttachment")
         )

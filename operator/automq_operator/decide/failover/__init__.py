@@ -2,9 +2,9 @@
 
 `planner.TABLE` lists the stages. `broker_state` gathers the facts about one broker and `pass_state` the limits across
 brokers. The actions are in `takeover` (recover the WAL elsewhere), `start_broker` (start the broker on its own volume),
-`stalled_brokers`, `init_containers`, `adopter_fallback` and `lost_volume`. `progress` records the stages, `hosts` the
-nodes' cloud instances, and `scaled_away` handles brokers that died and were then scaled away. `silence` times the brokers
-whose WAL needs no proof of death, `detach` forces a detach that hangs, and `zone_outage` reports an unreachable zone.
+`stalled_brokers`, `init_containers` and `adopter_fallback`. `progress` records the stages, `hosts` the nodes' cloud
+instances, and `scaled_away` handles brokers that died and were then scaled away. `silence` times the brokers whose WAL
+needs no proof of death, `detach` forces a detach that hangs, and `zone_outage` reports an unreachable zone.
 
 A takeover has two triggers: a proof of death, or silence if the WAL is in a bucket or on an exclusive volume.
 The controller usually gives a WAL in a bucket to a surviving broker first, and `survivor` waits for that.

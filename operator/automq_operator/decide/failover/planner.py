@@ -23,7 +23,6 @@ from automq_operator.decide.death_proof import is_alive, is_serving
 from automq_operator.decide.failover.broker_state import BrokerState, broker_state_of
 from automq_operator.decide.failover.detach import force_detach
 from automq_operator.decide.failover.init_containers import restart_uninitialized
-from automq_operator.decide.failover.lost_volume import replace_lost_volume
 from automq_operator.decide.failover.pass_state import FailoverPass, Outcome, start_pass
 from automq_operator.decide.failover.progress import progress_of, remembered
 from automq_operator.decide.failover.silence import cut_off_brokers, is_controller_cut_off, silences
@@ -225,8 +224,6 @@ TABLE: Final[tuple[tuple[Stage | None, Condition, Action], ...]] = (
 def _judge(case: BrokerState, this_pass: FailoverPass) -> tuple[Stage | None, Outcome]:
     if (left := leave_to_survivor(case, this_pass)) is not None:
         return Stage.DRAINING, left
-    if (replaced := replace_lost_volume(case, this_pass.now)) is not None:
-        return Stage.REPLACEMENT, replaced
     stage, action = next((stage, action) for stage, condition, action in TABLE if condition(case))
     outcome = action(case, this_pass)
     outcome = force_detach(case, outcome, this_pass.now) or outcome

@@ -73,7 +73,7 @@ def _outage(world: World, zone: str, brokers: Sequence[Broker]) -> ZoneOutage:
     affected = f"{_named(brokers)} {'is' if len(brokers) == 1 else 'are'} down"
     if not offline:
         reason, effect = "PartitionsServed", "other zones serve all partitions"
-        has_kept = any(each.is_wal_given_up for each in brokers)
+        has_kept = any(each.is_wal_given_up or not world.can_leave_zone(each.node_id) for each in brokers)
         choices = _return_after_loss(zone) if has_kept else "They start again when the zone returns"
     else:
         effect = f"{offline} of {max(world.partitions, offline)} partitions are offline{_coordinators(world, brokers)}"

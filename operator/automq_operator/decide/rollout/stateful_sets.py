@@ -50,7 +50,7 @@ def with_pod_actions(world: World, planned: Plan, now: float) -> Plan:
 
 
 def _start(world: World, node_id: int, now: float) -> PodAction | Deferral | None:
-    """Remove what keeps the StatefulSet from starting the broker: a finished pod, a deleted PVC or a faulty revision."""
+    """Remove what keeps the StatefulSet from starting the broker: a finished pod, or a revision that cannot run."""
     stateful_set = world.stateful_set(node_id)
     if stateful_set is not None and node_id in stateful_set.missing:
         return _create_with_new_revision(world, stateful_set, node_id)
@@ -94,8 +94,6 @@ def _replace_scheduled(world: World, pod: Pod) -> PodAction | None:
         return DeletePod(uid=pod.uid)
     if restart_reasons(world, pod.node_id) & {*STALLED, RestartReason.CANNOT_START}:
         return _update_out_of_order(world, pod)
-    if world.is_volume_deleted(pod.node_id) and world.is_wal_unneeded(pod.node_id):
-        return None if pod.is_terminating else DeletePod(uid=pod.uid)
     return None if instance.initializing_since is None else DeletePod(uid=pod.uid)
 
 

@@ -64,7 +64,6 @@ def instance(
         is_stopping="deletionTimestamp" in pod["metadata"],
         restarts_in_place=proof is Proof.CONTAINERS_TERMINATED and is_restarted(pod),
         cannot_start=cannot_start(pod) if is_ready else "",
-        is_being_created=state is InstanceState.RUNNING and not is_reported,
         initializing_since=initializing_since(pod) if is_ready else None,
         leaving=_leaving(pod),
         reachable_since=_reachable_since(pod) if is_ready else None,

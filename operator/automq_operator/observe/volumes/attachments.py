@@ -28,12 +28,6 @@ def _rank(attachment: Object) -> tuple[bool, float]:
     return (True, made) if attachment.get("status", {}).get("attached") else (False, -made)
 
 
-def is_not_found(attachment: Object) -> bool:
-    """Whether the attach fails with gRPC's NotFound, or with a provider's code such as InvalidVolume.NotFound."""
-    status = attachment.get("status", {})
-    return not status.get("attached") and "NotFound" in str((status.get("attachError") or {}).get("message", ""))
-
-
 def attachment_errors(attachments: Sequence[Object]) -> dict[str, str]:
     """Return attach and detach errors by PV. A detach error takes precedence, since it is why the next attach fails."""
     return {

@@ -9,7 +9,7 @@ from automq_operator import names
 from automq_operator.kube import Object
 from automq_operator.observe.fields import node_name, seconds
 from automq_operator.observe.pods.containers import ended_in_order
-from automq_operator.observe.volumes.attachments import attachment_errors, by_volume, is_not_found
+from automq_operator.observe.volumes.attachments import attachment_errors, by_volume
 from automq_operator.observe.volumes.exclusive import EBS_DRIVERS, driver_of, handle_of, is_exclusive
 from automq_operator.observe.volumes.topology import is_unrestricted, zones_of
 from automq_operator.quantity import size_bytes
@@ -52,9 +52,7 @@ def volumes_of(
         bound = claim.get("spec", {}).get("volumeName", "")
         is_deleted = "deletionTimestamp" in claim["metadata"]
         disk, attachment = by_name.get(bound, {}), attached.get(bound, {"metadata": {}, "spec": {}})
-        is_disk_deleted = (
-            "deletionTimestamp" in disk.get("metadata", {}) or claim.get("status", {}).get("phase") == "Lost"
-        )
+        is_disk_deleted = "deletionTimestamp" in disk.get("metadata", {})
         found.append(
             Volume(
                 name=name,
@@ -67,7 +65,6 @@ def volumes_of(
                 is_growing=is_growing(claim, size),
                 is_going=is_deleted or is_disk_deleted,
                 deleted_disk=bound if is_disk_deleted and not is_deleted else "",
-                is_not_found=is_not_found(attachment),
                 has_disk=bool(bound),
                 disk=bound,
                 host=node_name(attachment),

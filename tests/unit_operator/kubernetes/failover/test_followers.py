@@ -20,19 +20,6 @@ def take_over(world, node_id=1, left=0):
     world.brokers[node_id].open = world.brokers[node_id].assigned = left
 
 
-def lose_volume(world, how):
-    name = claim(world)["spec"]["volumeName"]
-    claim(world)["metadata"]["finalizers"] = ["kubernetes.io/pvc-protection"]
-    world.controllers.destroyed.add(name)
-    if how == "PVC":
-        world.controllers.delete_claim(claim(world)["metadata"]["name"])
-    elif how == "PV":
-        volume = world.api.objects["PersistentVolume", "", name]
-        volume["metadata"]["finalizers"] = ["kubernetes.io/pv-protection"]
-        world.api.remove(volume)
-    return name
-
-
 @pytest.mark.parametrize(("turns", "left"), [(1, 0), (1, 2), (5, 0), (5, 2)])
 def test_failover_ends_whether_the_follower_acts_before_or_after_the_grant(turns, left):
     world, reconciler = cluster()
@@ -47,31 +34,6 @@ def test_failover_ends_whether_the_follower_acts_before_or_after_the_grant(turns
     assert (claim(world)["spec"]["volumeName"], world.harmed) == (before, [])
 
 
-@pytest.mark.parametrize("how", ["disk", "PV", "PVC"])
-def test_broker_gets_a_new_volume_if_its_follower_took_everything(how):
-    world, reconciler = cluster()
-    world.controllers.kill_node(node_of(world, 1))
-    lost = lose_volume(world, how)
-    world.run(reconciler, 1)
-    take_over(world)
-    for _ in range(40):
-        if world.brokers[1].status != "ACTIVE":
-            world.run(reconciler, 1, seconds=10.0)
-    assert (world.brokers[1].status, world.harmed) == ("ACTIVE", []), world.status["blocked"]
-    assert claim(world)["spec"]["volumeName"] != lost
-
-
-def test_a_lost_volume_is_kept_while_a_zonal_partition_is_open():
-    world, reconciler = cluster()
-    world.controllers.kill_node(node_of(world, 1))
-    lost = lose_volume(world, "disk")
-    world.run(reconciler, 1)
-    take_over(world, left=1)
-    world.run(reconciler, 20, seconds=30.0)
-    assert (claim(world)["spec"]["volumeName"], claim(world)["metadata"].get("deletionTimestamp")) == (lost, None)
-    assert world.condition("Available")["message"] == "1 of 100 partitions are offline"
-
-
 def test_a_lost_zone_needs_no_decision_about_copied_partitions():
     world, reconciler = in_three_zones()
     world.copies_across_zones = True
@@ -83,4 +45,3 @@ def test_a_lost_zone_needs_no_decision_about_copied_partitions():
     world.run(reconciler, 3)
     outage = world.condition("ZoneUnreachable")
     assert (outage["reason"], world.condition("Available")["status"]) == ("PartitionsServed", "True")
-    assert outage["message"].endswith("They start again when the zone returns")
