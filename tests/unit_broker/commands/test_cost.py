@@ -65,7 +65,8 @@ def test_the_readme_and_the_zones_guide_have_the_figures_of_the_command(capsys):
         [*(f"{kafka / own:.1f}×" for kafka in kafkas), rate] for own, rate in zip(ours, break_evens, strict=True)
     ]
     two_pools = totals(estimate(capsys, *workload, "--regional-share", "20%"))["automq-rack-aware"]
-    expected = [bill["automq"], *ours[:2], bill["automq-s3-wal"], ours[2], two_pools, *kafkas]
+    copied = totals(estimate(capsys, *workload, "--replicated-share", "100%"))["automq-rack-aware"]
+    expected = [bill["automq"], *ours[:2], bill["automq-s3-wal"], ours[2], two_pools, copied, *kafkas]
     listed = [row[1].partition(";")[0].replace(" ", ",") for row in table_rows("docs/deploy/zones.md", "Set-up")]
     assert listed == [f"{each:,.0f}" for each in expected]
 
