@@ -4,6 +4,6 @@
 provide the hosts, the processes and the event loop. `faults` injects faults, `workload` has the clients, and `checks`
 has the invariants.
 
-`cluster` extends this to several brokers, with volumes, a network and the real operator. `transactions` and `groups`
-run their own workloads on that cluster.
+`cluster` extends this to several brokers, with volumes, a network and the real operator. `transactions`, `groups`
+and `copies` run their own workloads on that cluster.
 """

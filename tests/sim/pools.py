@@ -40,14 +40,16 @@ class _PoolMember(TransactionalMember):
         supervisor.start("moves between pools", PoolMover(self.control, self._decisions).run())
 
 
-class _Chooser(Client):
+class Chooser(Client):
     """An administrator that changes durabilities, and sometimes kills a broker during the move."""
+
+    pause_s = 1.5
 
     async def run(self) -> None:
         """Run until the workload ends."""
         while not self.scene.is_ending:
             await self.round()
-            await asyncio.sleep(self.rng.expovariate(1 / 1.5))
+            await asyncio.sleep(self.rng.expovariate(1 / self.pause_s))
 
     async def round(self) -> None:
         """Make one change, which may never be committed."""
@@ -88,7 +90,7 @@ class PoolsRun(TransactionRun):
         self._regional_opens = 0
 
     def _make_clients(self) -> list[Client]:
-        return [*super()._make_clients(), _Chooser(self._scene, "chooser")]
+        return [*super()._make_clients(), Chooser(self._scene, "chooser")]
 
     def _counts(self) -> dict[str, int]:
         return super()._counts() | {"regional opens": self._regional_opens}

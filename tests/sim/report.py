@@ -22,5 +22,5 @@ def failure_of(outcome: Outcome) -> Iterator[str]:
     yield from (f"  {line[:200]}" for line in outcome.recent[-25:])
     yield f"VIOLATION: {outcome.violation}"
     brokers = f" --brokers {cluster.brokers}" if (cluster := outcome.options.cluster) else ""
-    kind = brokers + ("" if outcome.options.workload == "plain" else f" --{outcome.options.workload}")
+    kind = brokers + "".join(f" --{each}" for each in outcome.options.workload.split() if each != "plain")
     yield f"again: automq sim{kind} --seed {outcome.options.seed} --minutes {outcome.options.minutes:g} --verbose"

@@ -113,7 +113,7 @@ class Run:
             async with asyncio.TaskGroup() as clients:
                 for client in filter(None, (*self._make_clients(), witness)):
                     clients.create_task(client.run())
-                await asyncio.sleep(self._options.minutes * 60)
+                await self._wait_during_faults()
                 faults.cancel()
                 if steps:
                     steps.cancel()
@@ -125,6 +125,9 @@ class Run:
                 witness.check()
             for task in (*world, looks):
                 task.cancel()
+
+    async def _wait_during_faults(self) -> None:
+        await asyncio.sleep(self._options.minutes * 60)
 
     def _make_clients(self) -> list[Client]:
         work, scene = self._options.work, self._scene

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from sim.cluster.run import ClusterRun
+from sim.copies.run import CopiedGroupsRun, CopiedTransactionsRun, CopiesRun
 from sim.environment.loop import SeededLoop, run_seeded
 from sim.groups.run import GroupsRun
 from sim.links.run import LinkRun
@@ -27,6 +28,9 @@ _RUNS = {
     "points": PointsRun,
     "pools": PoolsRun,
     "trash": ClusterTrashRun,
+    "copies": CopiesRun,
+    "copies transactions": CopiedTransactionsRun,
+    "copies groups": CopiedGroupsRun,
 }
 
 

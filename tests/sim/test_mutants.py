@@ -39,6 +39,15 @@ class Mutant:
     """The first seed to try. A seed that is known to find the bug saves minutes; `pytest -rP` shows which seed did."""
 
 
+def _with_copies(finds: tuple[str, ...], first_seed: int, *edits: Edit) -> Mutant:
+    """Return a mutant of the protocol of second copies. A seed's number selects its first scenario."""
+    return Mutant(edits, finds, brokers=3, workload="copies", first_seed=first_seed)
+
+
+_LOST = ("S1", "S2", "S3", "I1", "I2", "I3")
+_EXEMPTION = "    if copies.is_taken(state, node_id, stream_id):"
+_AWAITED = "min(link.confirmed for link in self._links)"
+
 MUTANTS = {
     "an ack before the batch is durable": Mutant(
         (
@@ -398,6 +407,120 @@ MUTANTS = {
         ("P3",),
         brokers=3,
         workload="points",
+    ),
+    "a follower that confirms after it has sent its takeover": _with_copies(
+        _LOST, 3, Edit("engine/copies/store.py", "if copy is None or copy.is_sealed:", "if copy is None:")
+    ),
+    "a takeover with the objects of before the leader's last batches": _with_copies(
+        _LOST,
+        2,
+        Edit("engine/lifecycle/copy_takeover.py", "elif not silent_ticks and attempt is not None:", "elif False:"),
+        Edit("engine/lifecycle/copy_takeover.py", "if copy.end == end and (await", "if (await"),
+    ),
+    "a new follower without floors": _with_copies(
+        _LOST, 4, Edit("engine/copies/leader.py", "floors=self._backlog.set_floors(),", "floors={},")
+    ),
+    "an old follower that is dropped before the commit": _with_copies(
+        _LOST, 4, Edit("engine/copies/leader.py", _AWAITED, "self._links[-1].confirmed")
+    ),
+    "a new follower that is awaited only after the commit": _with_copies(
+        _LOST, 4, Edit("engine/copies/leader.py", _AWAITED, "self._committed.confirmed")
+    ),
+    "a SetFollower with a lower number": _with_copies(
+        _LOST,
+        5,
+        Edit("metadata/control/copies.py", "if current is not None and current.number > command.number:", "if False:"),
+    ),
+    "a takeover by a replaced follower": _with_copies(
+        _LOST, 9, Edit("metadata/control/copies.py", " or replace(pairing, is_granted=False) != named:", ":")
+    ),
+    "a takeover of zonal streams": _with_copies(
+        _LOST,
+        1,
+        Edit(
+            "engine/lifecycle/copy_upload.py", "stream is not None and stream.is_copied and", "stream is not None and"
+        ),
+        Edit("metadata/control/copies.py", "if not (stream.is_copied and is_leaders", "if not (is_leaders"),
+    ),
+    "a stream that becomes zonal without a close": _with_copies(
+        (*_LOST, "S8"),
+        1,
+        Edit(
+            "engine/partitions/manager.py",
+            "        must_reopen = partition.is_copied != is_copied",
+            "        partition.is_copied &= is_copied\n        must_reopen = partition.is_copied != is_copied",
+        ),
+    ),
+    "a leader that goes on after its follower's takeover": _with_copies(
+        ("5a.13",),
+        1,
+        Edit("metadata/copies.py", "return taken is not None and taken.broker_epoch == broker_epoch", "return False"),
+    ),
+    "a copied batch that is visible once it is on the disk": _with_copies(
+        ("I4", *_LOST),
+        1,
+        Edit(
+            "engine/produce/appender.py",
+            "                self._copies.written(group.copied.frame)\n",
+            "                for place, partition in enumerate(group.copied.partitions):\n"
+            "                    partition.log.durable_to(sum(_ROW.read6(group.copied.rows, place * _ROW.size)[:2]))\n"
+            "                self._copies.written(group.copied.frame)\n",
+        ),
+    ),
+    "a copied batch that is acknowledged before it is on the disk": _with_copies(
+        ("I4", "I14", "law 4", "a callback failed", *_LOST),
+        1,
+        Edit("engine/produce/copy_queue.py", "last_lsn, [on_release])", "last_lsn, [on_release], self._loop.time())"),
+    ),
+    "zonal acks that wait behind copied ones": _with_copies(
+        ("S6",), 1, Edit("handlers/produce.py", "is_copied = bool(pending.copied)", "is_copied = True")
+    ),
+    "a disk write that proves the leadership of a copied stream": _with_copies(
+        ("S7",),
+        1,
+        Edit("engine/engine.py", "notify) if partition.is_copied else notify", "notify) if False else notify"),
+    ),
+    "a trim of batches that wait for the follower": _with_copies(
+        ("I4",), 1, Edit("engine/wal/trimmer.py", "Lsn(min(indexed, self._copies.first_lsn(indexed)))", "indexed")
+    ),
+    "a rollback check of taken streams": _with_copies(
+        ("law 4",), 1, Edit("engine/wal/rollback_check.py", _EXEMPTION, "    if False:")
+    ),
+    "a rollback check of taken streams after ConfirmWal": _with_copies(
+        ("law 4",),
+        1,
+        Edit(
+            "engine/wal/rollback_check.py",
+            _EXEMPTION,
+            "    if copies.is_taken(state, node_id, stream_id) and copies.is_replaced(\n"
+            "        state, node_id, state.nodes[node_id].confirmed_epoch\n    ):",
+        ),
+    ),
+    "a taken stream that returns before the trim": _with_copies(
+        ("law 4", "I5", *_LOST),
+        1,
+        Edit("engine/lifecycle/taken_streams.py", "while engine.wal_trimmer.trim_lsn < recovered_end:", "while False:"),
+    ),
+    "a takeover after ConfirmWal": _with_copies(
+        ("S7",),
+        7,
+        Edit(
+            "metadata/control/copies.py",
+            "pairing = None if leader is None else copies.pairing_of(state, leader)",
+            "pairing = PAIRINGS.get(state, command.leader_id)",
+        ),
+    ),
+    "a strict topic that continues with one copy": _with_copies(
+        ("S5",), 8, Edit("engine/copies/leader.py", "        return is_regional or (", "        return False and (")
+    ),
+    "a volume that is given up before the follower's takeover": _with_copies(
+        ("S3",),
+        11,
+        Edit(
+            "metadata/control/nodes.py",
+            '        raise Retry(f"broker {follower.node_id} is still',
+            '        Retry(f"broker {follower.node_id} is still',
+        ),
     ),
 }
 

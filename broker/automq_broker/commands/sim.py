@@ -9,6 +9,7 @@ import click
 from automq_broker.kernel.errors import Refused
 
 _TESTS = Path(__file__).resolve().parents[3] / "tests"
+_BROKERS_FOR_COPIES = 3
 
 
 @click.command(
@@ -34,6 +35,11 @@ Examples:
 @click.option("--pools", is_flag=True, help="Simulate zonal and regional topics. Requires several brokers.")
 @click.option("--trash", is_flag=True, help="Simulate topics that are deleted, restored and purged.")
 @click.option("--points", is_flag=True, help="Simulate restore points. Requires several brokers.")
+@click.option(
+    "--copies",
+    is_flag=True,
+    help="Simulate second copies and lost volumes, also with --transactions or --groups. Requires 3 brokers or more.",
+)
 @click.option("--seed", type=click.IntRange(0), default=1, show_default=True, help="First seed.")
 @click.option(
     "--minutes",
@@ -54,6 +60,7 @@ def command(
     pools: bool,
     trash: bool,
     points: bool,
+    copies: bool,
     seed: int,
     minutes: float,
     wall_minutes: float | None,
@@ -77,6 +84,10 @@ def command(
     workload, *others = [name for name, is_set in flags.items() if is_set] or ["plain"]
     if others:
         raise click.UsageError(f"--{workload} and --{others[0]} are different workloads: choose one")
+    if copies and workload not in ("plain", "transactions", "groups"):
+        raise click.UsageError(f"--copies and --{workload} are different workloads: choose one")
+    if copies and brokers < _BROKERS_FOR_COPIES:
+        raise click.UsageError(f"--copies needs --brokers {_BROKERS_FOR_COPIES} or more")
     if workload not in ("plain", "trash") and brokers == 1:
         raise click.UsageError(f"--{workload} needs --brokers 2 or more")
     if not (_TESTS / "sim" / "command.py").exists():
@@ -91,6 +102,6 @@ def command(
         jobs=jobs,
         is_verbose=verbose,
         brokers=brokers,
-        workload=workload,
+        workload=f"copies {workload}".removesuffix(" plain") if copies else workload,
     ):
         raise click.exceptions.Exit(1)

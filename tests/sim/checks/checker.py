@@ -11,7 +11,7 @@ from automq_broker.controller.log.loader import load_state
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.produce.appender import Appender
-from automq_broker.engine.produce.copy_queue import STREAM_ID
+from automq_broker.engine.produce.copy_queue import NO_LSN, STREAM_ID
 from automq_broker.kernel.errors import Bug, Refused
 from automq_broker.kernel.ids import StreamId
 from automq_broker.metadata.invariants import findings
@@ -142,8 +142,12 @@ class Checker:
             running.engine.blocks.check()
         except Bug as bug:
             raise Violation(f"I14: {bug}") from bug
-        self._look_at_batches_under_way(running.engine.appender)
-        self._look_at_waiting_copies(running.engine)
+        self.look_at_unacknowledged(running.engine)
+
+    def look_at_unacknowledged(self, engine: Engine) -> None:
+        """Check I4 for the batches that are not durable yet."""
+        self._look_at_batches_under_way(engine.appender)
+        self._look_at_waiting_copies(engine)
 
     def _look_at_batches_under_way(self, appender: Appender) -> None:
         """Check I4 directly. Clients notice a premature high watermark only if a crash loses the batch, which is rare."""
@@ -156,6 +160,8 @@ class Checker:
     def _look_at_waiting_copies(self, engine: Engine) -> None:
         """Check I4 for the batches that may be in the WAL, but still wait for the follower."""
         for frame in engine.copy_queue.frames:
+            if frame.first_lsn != NO_LSN and frame.first_lsn < engine.wal_trimmer.trim_lsn:
+                raise Violation(f"I4: the trim point has passed LSN {frame.first_lsn}, which waits for the follower")
             for stream_id, header in entries_of(frame.data):
                 partition = engine.partition_of(stream_id)
                 if partition is not None and partition.log.high_watermark > header.base_offset:

@@ -27,6 +27,8 @@ class Sent:
     base_offset: int | None = None
     """The offset in the acknowledgement."""
     producer_id: int = -1
+    is_copied: bool = False
+    """Whether it was ever sent to a copied partition, which may refuse it for lack of a copy."""
 
 
 @dataclass(slots=True)
@@ -71,7 +73,7 @@ class History:
         self.unknown_outcomes = 0
         self.forgettings = 0
         self.with_losses: set[Key] = set()
-        """Partitions that lost an object and its producer state, so that a retry may be appended as a new batch."""
+        """Partitions that lost records and their producer state, so that a retry may be appended as a new batch."""
 
     def of(self, key: Key) -> PartitionHistory:
         """The history of one partition."""
@@ -81,6 +83,14 @@ class History:
         """Record that the batch is about to be sent to a broker."""
         sent.sent += 1
         self.of(sent.key).sent[sent.crc] = sent
+
+    def lose_tail(self, key: Key, end: int) -> None:
+        """Forget the batches from this offset on, because the loss of the only WAL that had them was accepted."""
+        history = self.of(key)
+        for offset in [each for each in history.at if each >= end]:
+            history.where.pop(history.at.pop(offset), None)
+        history.acked_end, history.high_watermark = min(history.acked_end, end), min(history.high_watermark, end)
+        self.with_losses.add(key)
 
     def may_pass_for_new(self, sent: Sent) -> bool:
         """Whether a broker may append a retry of this batch as a new batch."""

@@ -30,7 +30,7 @@ _PROGRESSING_S = 15.0
 async def inject_one(world: ClusterWorld, progress: Callable[[], int], rng: Random) -> None:
     """Wait for a healed cluster, and run one of the faults. `progress` changes while the cluster stores records."""
     world.spares_processes = True
-    await _until(world, lambda: _is_whole(world), _SETTLE_S, "I15: not every broker serves after the heal")
+    await until(world, lambda: is_whole(world), _SETTLE_S, "I15: not every broker serves after the heal")
     await asyncio.sleep(_HEALTHY_S)
     regional = [each for each in world.hosts if not world.cluster.has_disk(each.node_id)]
     victim = rng.choice(regional) if len(regional) > 1 else None
@@ -85,7 +85,7 @@ async def slow_bucket(world: ClusterWorld, progress: Callable[[], int], dying: M
 
 async def _next_progress(world: ClusterWorld, progress: Callable[[], int]) -> None:
     before = progress()
-    await _until(world, lambda: progress() != before, _NO_PROGRESS_S, "P2: nothing is acknowledged or uploaded")
+    await until(world, lambda: progress() != before, _NO_PROGRESS_S, "P2: nothing is acknowledged or uploaded")
 
 
 def _judge_grant(world: ClusterWorld, grant: NodeTakenOver, dying: Machine | None) -> None:
@@ -111,11 +111,13 @@ async def _served_elsewhere(world: ClusterWorld, machine: Machine, limit_s: floa
         return world.truth.node(node_id).status is NodeStatus.STOPPED and not any(offline)
 
     world.truth.judges.append(note)
-    await _until(world, is_served, limit_s, f"{check}: the partitions of node {node_id} are offline")
+    await until(world, is_served, limit_s, f"{check}: the partitions of node {node_id} are offline")
     world.truth.judges.remove(note)
 
 
-def _is_whole(world: ClusterWorld) -> bool:
+def is_whole(world: ClusterWorld) -> bool:
+    """Whether every broker serves."""
+
     def serves(machine: Machine) -> bool:
         process, node = machine.process, world.truth.node(machine.node_id)
         is_active = node is not None and node.status is NodeStatus.ACTIVE
@@ -124,7 +126,8 @@ def _is_whole(world: ClusterWorld) -> bool:
     return all(map(serves, world.hosts))
 
 
-async def _until(world: ClusterWorld, condition: Callable[[], bool], limit_s: float, violation: str) -> None:
+async def until(world: ClusterWorld, condition: Callable[[], bool], limit_s: float, violation: str) -> None:
+    """Wait until the condition holds, and raise the violation if that takes too long."""
     deadline = world.now() + limit_s
     while not condition():
         if world.now() > deadline:

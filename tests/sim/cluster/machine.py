@@ -105,6 +105,12 @@ class Machine:
             self.instance = replace(self.instance, proof=Proof.PROCESS_ENDED)
         self.is_ready = True
 
+    def destroy_volume(self) -> None:
+        """Replace the volume of a lost machine with an empty one."""
+        handle = f"volume-{self.node_id}-after-{self.lives}"
+        self.volume = self._own = self.volume.another(handle, bytes(len(self.volume.platter)))
+        self._next = None
+
     def take_volume_away(self) -> None:
         """Detach the volume from an unreachable broker, which keeps running as a zombie."""
         process, instance = self.process, self.instance

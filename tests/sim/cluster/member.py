@@ -42,7 +42,7 @@ from automq_broker.wal.superblock import Superblock
 from automq_broker.wire.apis.k20002_submit_commands import SubmitCommandsRequest
 from automq_broker.wire.apis.k20003_node_heartbeat import NodeHeartbeatRequest
 from automq_broker.wire.apis.k20005_describe_nodes import DescribeNodesRequest
-from automq_broker.wire.apis.k20015_copy_batches import CopyBatchesRequest
+from automq_broker.wire.apis.k20015_copy_batches import CopyBatchesRequest, CopyBatchesResponse
 from fakes.engine.engine_world import Fate, Workers
 from sim.cluster.network import SimNetwork
 from sim.cluster.volume import AttachedWal
@@ -108,6 +108,7 @@ class Member(BrokerProcess):
         self._balancer: Balancer | None = None
         self._decisions = DecisionLog(self.clock)
         self.spill = SimSpill(world.machine(self.node_id).spill_faults, _SPILL_BYTES, f"spill of {parts['seed']}")
+        world.spills.append(self.spill)
         world.network.places[endpoint] = place
 
     def die(self) -> None:
@@ -161,9 +162,7 @@ class Member(BrokerProcess):
     async def serve(self, request: Any) -> Any:
         """Handle a request from another broker."""
         if isinstance(request, CopyBatchesRequest):
-            if not self.has_engine:
-                raise PeerUnavailable("copies are not served yet")
-            return self.running.engine.copy_store.receive(request)
+            return self._receive_copy(request)
         service = self.control.service
         if isinstance(request, SubmitCommandsRequest):
             response = await service.submit_commands(request)
@@ -174,6 +173,14 @@ class Member(BrokerProcess):
         if isinstance(request, DescribeNodesRequest):
             return await service.describe_nodes(request)
         return await service.tail(request)
+
+    def _receive_copy(self, request: CopyBatchesRequest) -> CopyBatchesResponse:
+        if not self.has_engine:
+            raise PeerUnavailable("copies are not served yet")
+        response = self.running.engine.copy_store.receive(request)
+        ends = self._world.copied_up_to
+        ends[request.leader_epoch] = max(ends[request.leader_epoch], response.end_position)
+        return response
 
     def _outside(self, wal: WalDevice) -> EngineDependencies:
         brokers = _OtherBrokers(self.control, self._network.peers(self.endpoint))

@@ -42,6 +42,9 @@ class Operator:
 
     def __init__(self, world: "ClusterWorld") -> None:
         self.wake = asyncio.Event()
+        self.is_running = asyncio.Event()
+        """Cleared to pause the operator after its present round."""
+        self.is_running.set()
         self._world = world
         self._memory = Memory()
         self._silent_since: dict[str, float] = {}
@@ -73,6 +76,7 @@ class Operator:
 
     async def observe(self) -> World:
         """See loop.Platform."""
+        await self.is_running.wait()
         world = self._world
         brokers = self._brokers()
         return World(

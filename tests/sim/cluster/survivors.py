@@ -34,21 +34,10 @@ class ScriptedWorld(ClusterWorld):
         """See ClusterWorld."""
         return [self._restart_brokers()]
 
-    @property
-    def controller(self) -> Machine:
-        """The machine of the active controller."""
-        assert self.truth.head is not None
-        return self.machine(self.truth.head.controller.node_id)
-
     def follower(self) -> Machine:
         """Return the machine of the broker with the most open partitions, other than the controller."""
         others = (each for each in self.hosts if each is not self.controller)
         return max(others, key=lambda each: len(self.truth.state.open_streams_of(each.node_id)))
-
-    def cut_off(self, side: Sequence[Machine]) -> None:
-        """Cut these machines off from the others. Both sides still reach the bucket and the clients."""
-        for machine in side:
-            self.network.isolate(machine.place, [each.place for each in self.hosts if each not in side])
 
     async def until(self, condition: Callable[[], object], limit_s: float = 60.0) -> float:
         """Return the seconds until the condition holds."""

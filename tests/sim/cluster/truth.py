@@ -12,10 +12,9 @@ from uuid import UUID
 
 from automq_broker.kernel.errors import AutomqError
 from automq_broker.kernel.ids import NodeId, StreamId
-from automq_broker.metadata.keyspaces import TAKEN_STREAMS
+from automq_broker.metadata.keyspaces import TAKEN_STREAMS, TakenStreams
 from automq_broker.metadata.records import (
     BlockLeased,
-    ConfigsChanged,
     NodeRegistered,
     NodeTakenOver,
     ObjectAdded,
@@ -53,8 +52,8 @@ class CommittedMetadata:
         """A workload's own checks, which see each record before it is replayed."""
         self.replaced_at: dict[int, int] = {}
         """By broker epoch, the commit in which a follower took streams from that process."""
-        self._opened_for_takeover: list[StreamOpened] = []
-        """The opens at a revoked broker epoch, which only a follower's takeover in the same commit may make."""
+        self.being_replaced: dict[int, TakenStreams] = {}
+        """The takeovers by followers in the commit that is being replayed, by the leader's broker epoch."""
         self._last_owner: dict[int, int] = {}
         self._store = store
         self._fail = fail
@@ -97,28 +96,19 @@ class CommittedMetadata:
         for batch in self._batches(head):
             if batch.seq <= self.seq:
                 continue
-            for record in batch.records():
+            records = list(batch.records())
+            self.being_replaced = {
+                each.broker_epoch: each for each in _taken_by(records) if each.broker_epoch not in self.replaced_at
+            }
+            for record in records:
                 self._judge(batch.seq, record)
                 for judge in self.judges:
                     judge(record)
                 self.state.replay(record)
-                if isinstance(record, ConfigsChanged):
-                    self._note_taken_streams(batch.seq)
-            for record in self._opened_for_takeover:
-                self._judge_epoch(record.node_id, record.broker_epoch, "StreamOpened")
+                self.replaced_at.update((each.broker_epoch, batch.seq) for each in _taken_by([record]))
             self.seq = batch.seq
         self.seq = head.seq
         self.head = head
-
-    def _note_taken_streams(self, seq: int) -> None:
-        for taken in TAKEN_STREAMS.read(self.state).values():
-            if taken.broker_epoch not in self.replaced_at:
-                self.replaced_at[taken.broker_epoch] = seq
-                self._opened_for_takeover = [
-                    each
-                    for each in self._opened_for_takeover
-                    if not (each.broker_epoch == taken.broker_epoch and taken.has(each.stream_id))
-                ]
 
     def _batches(self, head: Head) -> Iterator[Batch]:
         known = set(self.head.deltas) if self.head else set()
@@ -154,10 +144,9 @@ class CommittedMetadata:
         self.logs[record.node_id] = found
 
     def _judge_open(self, record: StreamOpened) -> None:
-        node = self.node(record.node_id)
-        if node is not None and node.confirmed_epoch == record.broker_epoch != node.broker_epoch:
-            self._opened_for_takeover.append(record)
-        else:
+        # A follower's takeover may raise a leader epoch in the name of the leader, whose broker epoch may be revoked.
+        taken = self.being_replaced.get(record.broker_epoch)
+        if taken is None or not taken.has(record.stream_id) or record.broker_epoch in self.replaced_at:
             self._judge_epoch(record.node_id, record.broker_epoch, "StreamOpened")
         stream = self.state.stream_head(StreamId(record.stream_id))
         if stream is None:
@@ -176,6 +165,12 @@ class CommittedMetadata:
             self._fail(Violation(f"5a.13: {what} of node {node_id} at epoch {epoch}, which is at {at}"))
         elif epoch in self.replaced_at:
             self._fail(Violation(f"5a.13: {what} of node {node_id} at epoch {epoch}, after its follower's takeover"))
+
+
+def _taken_by(records: list[Record]) -> Iterator[TakenStreams]:
+    """Yield the rows that followers' takeovers write in these records."""
+    for record in filter(TAKEN_STREAMS.is_changed_by, records):
+        yield from map(TAKEN_STREAMS.value.decode, record.upserts[1::2])
 
 
 class _Watched(dict[str, Any]):

@@ -1,6 +1,7 @@
 """The environment of a simulated cluster: machines, takeover pods, bucket, network, operator and client routing."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Coroutine, Iterator, Sequence
 from functools import partial
 from random import Random
@@ -26,6 +27,7 @@ from sim.cluster.truth import CommittedMetadata
 from sim.environment.bucket import SimBucket
 from sim.environment.process import Process
 from sim.environment.signals import is_frozen
+from sim.environment.spill import SimSpill
 from sim.environment.tasks import SimulatorTasks
 from sim.options import ClusterOptions, Options
 from sim.trace import Trace
@@ -58,9 +60,12 @@ class ClusterWorld:
         self.network = SimNetwork(f"network {options.seed}")
         self.network.faults = self.calm_network()
         self.buckets: list[SimBucket] = []
+        self.spills: list[SimSpill] = []
+        self.copied_up_to = Counter[int]()
+        """By a leader's broker epoch, the highest position that any follower has confirmed."""
         self.zombies: list[Member] = []
         self.given_up: list[Member] = []
-        """The live brokers that a `ForcedTakeover` is working on."""
+        """The live brokers that are being taken over, and have clients on their side."""
         self._balanced_before = 0
         self.adoptions = 0
         """The number of WALs that a takeover uploaded completely."""
@@ -107,6 +112,21 @@ class ClusterWorld:
     def machine(self, node_id: int) -> Machine:
         """Return the machine of this node."""
         return self.hosts[node_id - 1]
+
+    @property
+    def controller(self) -> Machine:
+        """The machine of the active controller."""
+        assert self.truth.head is not None
+        return self.machine(self.truth.head.controller.node_id)
+
+    def zone_of(self, machine: Machine) -> list[Machine]:
+        """Return the machines in the same zone, including this one."""
+        return [each for each in self.hosts if self.racks[each.node_id - 1] == self.racks[machine.node_id - 1]]
+
+    def cut_off(self, side: Sequence[Machine]) -> None:
+        """Cut these machines off from the others. Both sides still reach the bucket and the clients."""
+        for machine in side:
+            self.network.isolate(machine.place, [each.place for each in self.hosts if each not in side])
 
     def processes(self) -> Iterator[Process]:
         """Yield all live processes."""

@@ -19,6 +19,16 @@ class SpillFaults:
     write_fails: float = 0.0
     damaged: float = 0.0
 
+    def begin_one(self, rng: Random) -> str:
+        """Begin a random fault, and return its name."""
+        name = rng.choice(("is_full", "write_fails", "damaged"))
+        setattr(self, name, True if name == "is_full" else rng.choice((0.2, 1.0)))
+        return name
+
+    def heal(self) -> None:
+        """End all faults. Damaged files stay damaged."""
+        self.is_full, self.write_fails, self.damaged = False, 0.0, 0.0
+
 
 class SimSpill:
     """The spill files of one process. It implements `ports.Spill`."""
@@ -27,7 +37,7 @@ class SimSpill:
         self.files: dict[int, bytes] = {}
         self.damaged: set[int] = set()
         """The files that cannot be read back."""
-        self.written_total = 0
+        self.written_total = self.damaged_total = 0
         self._faults = faults
         self._capacity_bytes = capacity_bytes
         self._rng = Random(seed)
@@ -47,6 +57,7 @@ class SimSpill:
         self.files[number] = data
         if self._rng.random() < self._faults.damaged:
             self.damaged.add(number)
+            self.damaged_total += 1
         self.written_total += 1
         return number
 

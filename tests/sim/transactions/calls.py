@@ -57,11 +57,12 @@ class Calls:
         return Call(self._coordinator, init_producer_id.handle, request, 5)
 
     def add_partition(self, who: Identity, partition: int) -> Call:
+        name = self.topic.topic_of(partition).name
         request = adding.AddPartitionsToTxnRequest(
             v3_and_below_transactional_id=self.name,
             v3_and_below_producer_id=who.producer_id,
             v3_and_below_producer_epoch=who.epoch,
-            v3_and_below_topics=[adding.AddPartitionsToTxnTopic(name=self.topic.name, partitions=[partition])],
+            v3_and_below_topics=[adding.AddPartitionsToTxnTopic(name=name, partitions=[partition])],
         )
         return Call(self._coordinator, producer_apis.add_partitions, request, 3, _added)
 
@@ -74,9 +75,10 @@ class Calls:
             is_transactional=True,
         )
         data = PartitionProduceData(index=partition, records=memoryview(batch))
-        topics = [TopicProduceData(name=self.topic.name, partition_data=[data])]
+        topic = self.topic.topic_of(partition)
+        topics = [TopicProduceData(name=topic.name, partition_data=[data])]
         request = ProduceRequest(transactional_id=self.name, acks=-1, timeout_ms=3000, topic_data=topics)
-        key, version = (self.topic.topic_id, partition), 12 if self.is_v2 else 10
+        key, version = (topic.topic_id, partition), 12 if self.is_v2 else 10
         return Call(key, produce.handle, request, version, lambda r: r.responses[0].partition_responses[0])
 
     def add_offsets(self, who: Identity) -> Call:

@@ -38,6 +38,10 @@ class TransactionalBroker(BrokerProcess):
             return await received(handler, request, context)
         return await response_of(handler(request, context))
 
+    def begin(self, handler: Callable[..., Any], request: Any, version: int) -> Any:
+        """Like `handle`, but return what the handler returns, so that requests keep the order of their connection."""
+        return handler(request, replace(self._request_context, api_version=version))
+
     def _start_groups(self, supervisor: Supervisor) -> None:
         super()._start_groups(supervisor)
         config = TransactionCoordinatorConfig()

@@ -20,7 +20,7 @@ from sim.transactions.ledger import Fate, Ledger
 from sim.transactions.member import TransactionalMember
 from sim.transactions.producer import TransactionalProducer
 from sim.workload.admin import Admin
-from sim.workload.clients import Client
+from sim.workload.clients import Client, Scene, TopicModel
 from sim.workload.producers import Producer
 
 _RECOMPRESSED = {"compression.type": "gzip", "retention.ms": "-1"}
@@ -52,6 +52,10 @@ def eager(options: Options) -> Options:
 class _Setup(Admin):
     """An administrator that first creates the topics that transactions need."""
 
+    def __init__(self, scene: Scene, name: str, topic: TopicModel) -> None:
+        super().__init__(scene, name)
+        self._topics = dict.fromkeys(map(topic.topic_of, range(topic.partitions)))
+
     async def run(self) -> None:
         await self.make_topics()
         await super().run()
@@ -59,7 +63,7 @@ class _Setup(Admin):
     async def make_topics(self) -> None:
         payments = _COMPACTED if _is_compacted(self.scene.world.options) else _RECOMPRESSED
         await self._create_groups_topic()
-        for topic, configs in ((PAYMENTS, payments), (STATE, {})):
+        for topic, configs in (*((each, payments) for each in self._topics), (STATE, {})):
             await self._submit(
                 CreateTopic(name=topic.name, topic_id=topic.topic_id, partitions=topic.partitions, configs=configs)
             )
@@ -68,12 +72,16 @@ class _Setup(Admin):
 class TransactionRun(ClusterRun):
     """A run with one producer for each transaction.version, and a plain producer that fills the WALs."""
 
+    topic = PAYMENTS
+
     def __init__(self, options: Options, trace: Trace) -> None:
         super().__init__(eager(options), trace)
         self._world.make_member = TransactionalMember
         self._ledger = Ledger(is_compacted=_is_compacted(options))
-        self._setup = _Setup(self._scene, "admin")
-        self._producers = [TransactionalProducer(self._scene, f"v{n}", self._ledger, is_v2=n == 2) for n in (1, 2)]
+        self._setup = _Setup(self._scene, "admin", self.topic)
+        self._producers = [
+            TransactionalProducer(self._scene, f"v{n}", self._ledger, is_v2=n == 2, topic=self.topic) for n in (1, 2)
+        ]
         self._lister = Lister(self._scene, TRANSACTIONS, lambda: {each.producer for each in self._ledger.attempts})
 
     async def outcome(self) -> Outcome:
@@ -89,7 +97,7 @@ class TransactionRun(ClusterRun):
         return False
 
     def _make_clients(self) -> list[Client]:
-        consumers = [CommittedConsumer(self._scene, f"c{n}", self._ledger) for n in range(2)]
+        consumers = [CommittedConsumer(self._scene, f"c{n}", self._ledger, self.topic) for n in range(2)]
         others = [self._setup, Producer(self._scene, "plain", -1), Mover(self._scene, "mover")]
         return [*self._producers, *consumers, *others, self._lister]
 
@@ -117,7 +125,7 @@ class TransactionRun(ClusterRun):
             raise Violation("T5: transactions or their consumers stand still after the heal") from None
 
     async def _check_everything(self) -> None:
-        await CommittedConsumer(self._scene, "last", self._ledger).read_everything()
+        await CommittedConsumer(self._scene, "last", self._ledger, self.topic).read_everything()
         for producer in self._producers:
             await producer.check_offset()
         self._ledger.check_atomicity()

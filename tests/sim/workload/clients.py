@@ -34,7 +34,11 @@ class TopicModel:
 
     def all_keys(self) -> list[Key]:
         """Return the topic's partitions."""
-        return [(self.topic_id, index) for index in range(self.partitions)]
+        return [(self.topic_of(index).topic_id, index) for index in range(self.partitions)]
+
+    def topic_of(self, index: int) -> "TopicModel":
+        """Return the topic that has this partition. A subclass may join the partitions of several."""
+        return self
 
 
 @dataclass(slots=True)

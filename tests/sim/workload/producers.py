@@ -17,6 +17,7 @@ from sim.workload.clients import TRY_AGAIN, Client, Scene, find
 
 _IN_FLIGHT_MAX = 5
 _OUTCOME_UNKNOWN = object()
+_LACKS_COPY = (ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND)
 
 
 def _append(engine: Engine, partition: Partition, batch: bytes, done: Done, timeout_s: float) -> None:
@@ -83,7 +84,9 @@ class Producer(Client):
             futures.append(future)
             done = partial(self._told, process, sent, outcomes, future)
             try:
-                self._append(process, find(process, key), sent.data, done, self.rng.uniform(0.5, 20.0))
+                partition = find(process, key)
+                sent.is_copied |= partition.is_copied
+                self._append(process, partition, sent.data, done, self.rng.uniform(0.5, 20.0))
             except ClientFault as fault:
                 done(fault)
         await asyncio.gather(*futures)
@@ -116,7 +119,8 @@ class Producer(Client):
                 self.note(f"refused {key[0].int}-{key[1]} {ErrorCode(outcome.code).name}")
                 is_gap = outcome.code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
                 is_behind = is_gap and (not is_first_unacked or self.scene.history.may_pass_for_new(sent))
-                if not is_behind and not self.scene.history.of(key).is_deleted:
+                lacks_copy = sent.is_copied and outcome.code in _LACKS_COPY
+                if not is_behind and not lacks_copy and not self.scene.history.of(key).is_deleted:
                     self.scene.check_fault("produce", key, outcome)
             elif isinstance(outcome, BaseException) and not isinstance(outcome, TRY_AGAIN):
                 raise Violation(f"a producer was told {outcome!r}")
