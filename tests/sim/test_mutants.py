@@ -414,7 +414,7 @@ MUTANTS = {
     "a takeover with the objects of before the leader's last batches": _with_copies(
         _LOST,
         2,
-        Edit("engine/lifecycle/copy_takeover.py", "elif not silent_ticks and attempt is not None:", "elif False:"),
+        Edit("engine/lifecycle/copy_takeover.py", "elif not is_silent and attempt is not None:", "elif False:"),
         Edit("engine/lifecycle/copy_takeover.py", "if copy.end == end and (await", "if (await"),
     ),
     "a new follower without floors": _with_copies(

@@ -2,7 +2,10 @@
 
 import asyncio
 from random import Random
+from unittest.mock import patch
 
+from automq_broker.contract.durability import COPY_LEVEL, FEATURE
+from automq_broker.metadata import features
 from sim.cluster import lasting
 from sim.cluster.checker import ClusterChecker
 from sim.cluster.faults import ClusterFaults
@@ -10,11 +13,13 @@ from sim.cluster.forced_takeover import CutOffProducer
 from sim.cluster.moves import order_move, targets
 from sim.cluster.world import ClusterWorld
 from sim.options import Options
-from sim.run import Run
+from sim.run import Outcome, Run
 from sim.trace import Trace
 from sim.workload.clients import Client
 
 _LASTING_IN_BUCKET, _LASTING_WITH_DISKS = 0.75, 0.1
+_FIRST_SEED_WITH_COPIES = 3000
+"""Lower seeds are used to find mutants."""
 
 
 class Mover(Client):
@@ -48,6 +53,15 @@ class ClusterRun(Run):
 
     def __init__(self, options: Options, trace: Trace) -> None:
         super().__init__(options, trace, ClusterWorld)
+
+    async def outcome(self) -> Outcome:
+        """See Run."""
+        with patch.dict(features._STANDARD, {FEATURE: COPY_LEVEL} if self._begins_with_copies() else {}):
+            return await super().outcome()
+
+    def _begins_with_copies(self) -> bool:
+        """Whether the cluster is created at the level at which brokers with disks copy the internal topics."""
+        return self._options.seed >= _FIRST_SEED_WITH_COPIES and self._options.seed % 2 == 1
 
     def _make_checker(self) -> ClusterChecker:
         return ClusterChecker(self._history)

@@ -3,12 +3,7 @@
 import asyncio
 from dataclasses import replace
 from random import Random
-from unittest.mock import patch
 from uuid import UUID
-
-from automq_broker.contract.durability import FEATURE
-from automq_broker.metadata import features
-from automq_broker.metadata.keyspaces import FEATURE_LEVELS
 
 from sim.checks.checker import entries_of
 from sim.checks.history import Violation
@@ -21,7 +16,7 @@ from sim.copies.witness import Witness, held_bytes
 from sim.groups.run import GroupsRun
 from sim.options import KIB, Options
 from sim.pools import Chooser
-from sim.run import LIVENESS_S, Outcome
+from sim.run import LIVENESS_S
 from sim.trace import Trace
 from sim.transactions.calls import PAYMENTS
 from sim.transactions.member import TransactionalMember
@@ -49,6 +44,7 @@ def _with_copies(options: Options) -> Options:
         budgets=replace(options.budgets, tail_cache_bytes=rng.choice((8, 16, 32, 1024)) * KIB),
         engine=replace(
             engine,
+            upload_threshold_bytes=max(64 * KIB, engine.upload_threshold_bytes),
             upload_interval_s=rng.choice((3.0, 15.0)),
             copy_upload_bytes=rng.choice((16 * KIB, engine.copy_upload_bytes)),
             copy_spill_bytes_max=rng.choice((32 * KIB, engine.copy_spill_bytes_max)),
@@ -68,6 +64,11 @@ def _with_copies(options: Options) -> Options:
 class _RareChooser(Chooser):
     pause_s = 6.0
 
+    async def run(self) -> None:
+        """Wait for the topics first. Without any, every change would be one of the cluster's defaults."""
+        await asyncio.sleep(self.pause_s)
+        await super().run()
+
 
 class _WithCopies(ClusterRun):
     """Adds zones, copied topics, the scenarios and their checks to a workload."""
@@ -83,12 +84,8 @@ class _WithCopies(ClusterRun):
         self._world.racks = [zones[place % len(zones)] for place in range(len(self._world.hosts))]
         self._is_upgraded = rng.random() < _UPGRADES
 
-    async def outcome(self) -> Outcome:
-        """See Run."""
-        levels = {name: feature.highest for name, feature in features.FEATURES.items()} | {FEATURE: 1}
-        first = FEATURE_LEVELS.record(levels) if self._is_upgraded else features.of_new_cluster()
-        with patch.object(features, "of_new_cluster", lambda: first):
-            return await super().outcome()
+    def _begins_with_copies(self) -> bool:
+        return not self._is_upgraded
 
     def _make_schedule(self) -> CopyFaults:
         self._witness = Witness(self._world)

@@ -6,7 +6,7 @@ the operator is paused until it ends, so that progress can be judged.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from random import Random
 from typing import Any
@@ -14,7 +14,7 @@ from unittest.mock import patch
 from uuid import UUID
 
 from automq_broker.engine.copies import leader as copy_leader
-from automq_broker.metadata.commands import AcceptWalLoss, Command, TakeOverNode
+from automq_broker.metadata.commands import AcceptWalLoss, Command, CommitObject, TakeOverNode
 from automq_broker.metadata.copies import CloseFromCopy, SetFollower
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 from automq_broker.metadata.keyspaces import TAKEN_STREAMS
@@ -49,6 +49,8 @@ class Scenarios:
         self._rng = Random(f"scenarios {world.options.seed}")
         self._down: Sequence[Machine] = ()
         """The machines whose brokers must not be restarted yet."""
+        self._until_loss = ExitStack()
+        """The delays of a leader's commands that last until it loses power."""
         self._all: dict[str, Scenario] = {
             "a loss": partial(self._lose, None),
             "a leader that is cut off": self._cut_off,
@@ -168,7 +170,7 @@ class Scenarios:
         freeze(process)
         world.given_up.append(process)
         self._down = [leader]
-        with _holding_takeovers(follower) as held:
+        with _delaying(follower, CloseFromCopy) as held:
             if not await self._soon(lambda: held, 2 * world.cluster.session_s + 6):
                 await self._grant(leader, [leader])
             if await self._soon(lambda: held):
@@ -184,8 +186,16 @@ class Scenarios:
     async def _fail_follower(self, leader: Machine) -> None:
         """Let the follower fail, and deliver the old SetFollower again after the leader has chosen another."""
         old = self._witness.pairing(leader.node_id)
-        await self._disturb_follower(leader)
+        with _delaying(leader.process, SetFollower) as proposed:
+            await self._disturb_follower(leader)
+            if await self._soon(lambda: proposed, 6.0) and proposed[0].follower_epoch:
+                # Until the commit, each of the two followers must be awaited while only the other one confirms.
+                await self._sleep(0.3, 0.8)
+                self._thaw_all()
+                self._world.network.cut.add((leader.place, self._world.machine(proposed[0].follower_id).place))
+                await self._sleep(0.3, 0.8)
         await self._soon(lambda: self._witness.pairing(leader.node_id) != old, 6.0)
+        self._world.network.cut.clear()
         self._thaw_all()
         await self._sleep(0.5, 1.5)
         late = SetFollower(
@@ -217,16 +227,23 @@ class Scenarios:
         """Freeze the leader until its follower has uploaded the copy, and let it write again."""
         self._note(f"node {leader.node_id} is stopped (SIGSTOP) for a moment")
         freeze(leader.process)
-        await self._sleep(3.2, 3.8)
+        await self._sleep(3.4, 4.0)
+        self._perhaps_delay_uploads(leader)
         self._thaw_all()
-        await self._sleep(0.1, 1.0)
+        await self._sleep(0.5, 1.5)
 
     async def _change_follower(self, leader: Machine) -> None:
         """Wait until a new follower is committed, or a little less. The bucket may not have reached its floors then."""
         old = self._witness.pairing(leader.node_id)
+        self._perhaps_delay_uploads(leader)
         await self._disturb_follower(leader)
         await self._soon(lambda: self._witness.pairing(leader.node_id) != old, self._rng.choice((1.0, 6.0, 6.0)), 0.01)
         self._thaw_all()
+
+    def _perhaps_delay_uploads(self, leader: Machine) -> None:
+        if self._rng.random() < 0.7:
+            self._note(f"node {leader.node_id} commits no more objects")
+            self._until_loss.enter_context(_delaying(leader.process, CommitObject))
 
     async def _outage(self, leader: Machine) -> None:
         """Take the bucket away until the copy has outgrown the follower's memory."""
@@ -286,10 +303,11 @@ class Scenarios:
     async def _pairs_again(self, leader: Machine) -> None:
         """Let the leader return and write with a new pairing, and then lose its epoch."""
         old = self._witness.pairing(leader.node_id)
-        self._thaw_all()
-        await self._soon(lambda: (now := self._witness.pairing(leader.node_id)) and now.number > old.number, 6.0)
-        await self._sleep(0.5, 1.5)
-        await self._grant(leader, [leader])
+        with _delaying(leader.process, CommitObject):  # an upload alone would make the takeover outdated
+            self._thaw_all()
+            await self._soon(lambda: (now := self._witness.pairing(leader.node_id)) and now.number > old.number, 6.0)
+            await self._sleep(0.5, 1.5)
+            await self._grant(leader, [leader])
 
     async def _recovers(self, leader: Machine) -> None:
         """Let the broker or the operator's adopter recover the WAL, up to a random commit."""
@@ -400,6 +418,7 @@ class Scenarios:
         self._world.cut_off(machines)
         for machine in machines:
             machine.lose()
+        self._until_loss.close()
         self._witness.expect_takeovers([each.node_id for each in machines])
 
     def _thaw_all(self) -> None:
@@ -447,17 +466,17 @@ class Scenarios:
 
 
 @contextmanager
-def _holding_takeovers(follower: Member) -> Iterator[list[CloseFromCopy]]:
-    """Keep a follower's CloseFromCopy commands from the controller until the block ends, and yield them."""
-    held: list[CloseFromCopy] = []
-    submit, is_over = follower.control.submit, asyncio.Event()
+def _delaying(broker: Member, kind: type[Command[Any]]) -> Iterator[list[Any]]:
+    """Keep a broker's commands of one kind from the controller until the block ends, and yield them."""
+    held: list[Any] = []
+    submit, is_over = broker.control.submit, asyncio.Event()
 
     async def delayed(command: Command[Any]) -> Any:
-        if isinstance(command, CloseFromCopy):
+        if isinstance(command, kind):
             held.append(command)
             await is_over.wait()
         return await submit(command)
 
-    with patch.object(follower.control, "submit", delayed):
+    with patch.object(broker.control, "submit", delayed):
         yield held
     is_over.set()
