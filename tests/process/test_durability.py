@@ -82,7 +82,8 @@ def test_a_topic_changes_durability_both_ways_and_then_survives_a_destroyed_zone
     def change(value: str, brokers: set[int]) -> None:
         request = admin.TopicsRequest(change=(admin.TopicChange(topic_id=topic().topic_id, set={TOPIC_CONFIG: value}),))
         assert cluster.api(2).send_request(admin.APPLY_TOPICS, admin.TopicsChanged, request).refused == {}
-        done = admin.TopicDurability(wanted=value, effective=value, partitions_pending=0)
+        copies = 2 if value == "regional" else 1
+        done = admin.TopicDurability(wanted=value, effective=value, partitions_pending=0, copies=copies)
         wait_until(lambda: topic().durability == done and leaders() == brokers, 30, f"the topic is {value}")
         load.wait_for_more()
 
