@@ -24,7 +24,7 @@ class BalancerIntervals:
     """The time after which an incomplete batch no longer delays the next."""
 
     rest_s: float = 300.0
-    """The cooldown of a partition after any move, automatic or manual."""
+    """The cooldown of a partition after any move, automatic or manual. The start of a broker ends it."""
 
 
 class BalancerSchedule:

@@ -272,3 +272,18 @@ def test_small_batches_are_spread_although_bytes_are_even_and_bytes_end_even_too
         assert world.opens == moved
 
     run_virtual(scenario())
+
+
+def test_a_broker_that_starts_after_all_partitions_have_moved_gets_its_share_within_30_seconds():
+    """That is the state after a rolling restart."""
+
+    async def scenario():
+        world = await loaded(3)
+        streams, node = list(world.rates), world.cluster.members[0].node
+        for first, target in ((0, 1), (10, 2), (20, 0)):
+            await node.submit(AssignStreams(stream_ids=tuple(streams[first : first + 10]), node_id=target))
+        await asyncio.sleep(20)
+        await world.add(3)
+        assert await world.until_even(400) <= 30
+
+    run_virtual(scenario())

@@ -23,7 +23,7 @@ from automq_broker.kernel.ids import NodeId, StreamId
 from automq_broker.metadata.commands import AssignStreams
 from automq_broker.metadata.control.topics import is_cordoned
 from automq_broker.metadata.durability import Policy
-from automq_broker.metadata.records import Record, StreamsAssigned, of_kind
+from automq_broker.metadata.records import NodeRegistered, Record, StreamsAssigned, of_kind
 from automq_broker.metadata.rows import NO_NODE, NodeRow, NodeStatus
 from automq_broker.metadata.state import State
 from automq_broker.ports import Clock, Workers
@@ -131,7 +131,13 @@ class Balancer:
         return self._clock.monotonic() - rates.heard_at
 
     def _applied(self, records: Sequence[Record]) -> None:
-        """Record moves on every broker, so that a new controller knows the moves of its predecessor."""
+        """Record moves on every broker, so that a new controller knows the moves of its predecessor.
+
+        A broker's start ends all cooldowns. After a rolling restart every partition has just moved, so the last broker
+        would otherwise get none.
+        """
+        if of_kind(records, NodeRegistered):
+            self._rest = MoveCooldown()
         for record in of_kind(records, StreamsAssigned):
             if record.node_id != NO_NODE:
                 self._rest.moved(record.stream_ids, self._clock.monotonic(), self._config().pacing.rest_s)
