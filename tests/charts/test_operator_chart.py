@@ -84,6 +84,16 @@ def test_the_operator_starts_with_the_environment_that_the_chart_gives_it() -> N
     assert port["containerPort"] == settings.port
 
 
+def test_the_operator_and_the_gateway_may_take_five_minutes_to_start() -> None:
+    deployments = [each for each in objects(OPERATOR, CONSOLE) if each["kind"] == "Deployment"]
+    assert len(deployments) == 2
+    for each in deployments:
+        (container,) = each["spec"]["template"]["spec"]["containers"]
+        probe = container["startupProbe"]
+        assert probe["httpGet"] == container["livenessProbe"]["httpGet"]
+        assert probe["periodSeconds"] * probe["failureThreshold"] >= 300
+
+
 def test_service_links_add_nothing_to_the_operators_environment() -> None:
     assert {pod["enableServiceLinks"] for pod in pods()} == {False}
 

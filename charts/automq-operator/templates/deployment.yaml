@@ -42,9 +42,13 @@ spec:
           ports:
             - {name: http, containerPort: 8080}
           # The probes check only the event loop. A standby is healthy, and one cluster's errors must not restart the operator.
+          startupProbe:  # on a node that is short of CPU, the start can take minutes
+            httpGet: {path: /healthz, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 150
           livenessProbe:
             httpGet: {path: /healthz, port: http}
-            initialDelaySeconds: 10
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
