@@ -476,6 +476,8 @@ class World:
     """Whether clients use TLS while a broker accepts plaintext from other brokers and on its admin port."""
     is_internal_tls_allowed: bool = False
     """Whether that changes without a further step of the user."""
+    backups_delaying_tls: tuple[str, ...] = ()
+    """The running backup Jobs that call the admin port in plaintext, so that the brokers cannot require TLS yet."""
     configs: tuple[tuple[str, str], ...] | None = None
     """The dynamic configs in force for all brokers; None if the brokers do not report them."""
     configs_managed: tuple[str, ...] | None = None

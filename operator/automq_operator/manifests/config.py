@@ -23,6 +23,7 @@ from automq_operator.spec import REPLICAS_MAX, Listener
 INTERNAL: Final = "INTERNAL"
 ADVERTISED: Final = "advertised.listeners"
 CLUSTER_ID: Final = "automq.cluster.id"
+_ALLOW_PLAINTEXT: Final = "automq.tls.allow.plaintext"
 _MECHANISMS: Final = {
     "ScramSha512": "SCRAM-SHA-512",
     "ScramSha256": "SCRAM-SHA-256",
@@ -105,10 +106,11 @@ def _static(cluster: Cluster) -> str:
         **relay.settings(cluster),
         **schema_registry.settings(cluster),
     }
+    # SAFETY: only the TLS stage may allow plaintext. The CRD refuses the setting, but not in a resource that has it already.
     own = {
         name: value
         for name, value in sorted(spec.brokers.config.items())
-        if name not in cluster.installation.dynamic_configs
+        if name not in cluster.installation.dynamic_configs and name != _ALLOW_PLAINTEXT
     }
     return "".join(f"{key}={escaped(str(value))}\n" for key, value in (given | own | _internal_tls(cluster)).items())
 
@@ -321,7 +323,7 @@ def _internal_tls(cluster: Cluster) -> dict[str, object]:
     return {
         "admin.listener.security.protocol": "SSL",
         **{f"listener.name.{name}.ssl.{key}": each for name in ("internal", "admin") for key, each in own.items()},
-        **({"automq.tls.allow.plaintext": "true"} if cluster.internal_tls is InternalTls.OPTIONAL else {}),
+        **({_ALLOW_PLAINTEXT: "true"} if cluster.internal_tls is InternalTls.OPTIONAL else {}),
     }
 
 

@@ -93,7 +93,13 @@ def _template(cluster: Cluster) -> Manifest:
             ),
             **({"priorityClassName": given.priority_class_name} if given.priority_class_name else {}),
             "containers": [broker, *relay.containers(cluster, broker)],
-            "volumes": [*volumes(cluster), *_oauth_volumes(cluster), *_api_volumes(cluster), *given.volumes],
+            "volumes": [
+                *volumes(cluster),
+                *_oauth_volumes(cluster),
+                *_api_volumes(cluster),
+                *relay.volumes(cluster),
+                *given.volumes,
+            ],
         },
     }
 
@@ -148,7 +154,7 @@ def mounts(cluster: Cluster) -> Manifest:
     """Return the volumeMounts, and the volumeDevices if the WAL is a raw block device."""
     files = [
         {"name": "automq-config", "mountPath": names.CONFIG_DIR, "readOnly": True},
-        {"name": "automq-secrets", "mountPath": names.SECRETS_DIR, "readOnly": True},
+        {"name": names.SECRETS_VOLUME, "mountPath": names.SECRETS_DIR, "readOnly": True},
         {"name": "automq-data", "mountPath": names.DATA_DIR},
         {"name": "automq-tmp", "mountPath": "/tmp"},
     ]
@@ -166,7 +172,10 @@ def volumes(cluster: Cluster) -> list[Manifest]:
     """Return all volumes except the WAL's, which the StatefulSet or the adopter adds."""
     found: list[Manifest] = [
         {"name": "automq-config", **_configuration(cluster)},
-        {"name": "automq-secrets", "secret": {"secretName": names.internal_secret(cluster.name), "defaultMode": 0o440}},
+        {
+            "name": names.SECRETS_VOLUME,
+            "secret": {"secretName": names.internal_secret(cluster.name), "defaultMode": 0o440},
+        },
         {"name": "automq-data", "emptyDir": {}},
         {"name": "automq-tmp", "emptyDir": {"sizeLimit": "256Mi"}},
     ]

@@ -14,6 +14,7 @@ from automq_operator.quantity import size_bytes
 _MIB: Final = 1 << 20
 _MEMORY_MIN: Final = 16 * _MIB
 """The lowest value of automq.relay.memory.size."""
+_SECRET_VOLUME: Final = "automq-relay-secret"
 
 _RESTART_LOOP: Final = """\
 trap 'kill $!; wait; exit 0' TERM
@@ -48,15 +49,33 @@ def settings(cluster: Cluster) -> dict[str, object]:
     return given
 
 
+def volumes(cluster: Cluster) -> list[Manifest]:
+    """Return the volume that gives the relay only the inter-broker secret, without the TLS key and the admin token.
+
+    Without TLS between brokers, the relay shares the broker's volume, because a new one would restart the pods.
+    """
+    if cluster.relay is None or cluster.internal_tls is names.InternalTls.OFF:
+        return []
+    items = [{"key": each, "path": each} for each in (names.SECRET_KEY, names.PREVIOUS_SECRET_KEY)]
+    # It is optional because the previous secret exists only during a rotation.
+    source = {"secretName": names.internal_secret(cluster.name), "defaultMode": 0o440, "items": items, "optional": True}
+    return [{"name": _SECRET_VOLUME, "secret": source}]
+
+
 def containers(cluster: Cluster, broker: Manifest) -> list[Manifest]:
     """Return the relay's container, or nothing if the relay is off.
 
-    It has the image, variables and files of the `broker` container, but not the WAL or the TLS key. It has no probes,
+    It has the image, variables and files of the `broker` container, but not the WAL or the TLS keys. It has no probes,
     because a failed probe would make the pod unready. Brokers watch the relays, and send clients only to working ones.
     """
     if cluster.relay is None:
         return []
     unneeded = (names.CLAIM, names.TLS_VOLUME, names.API_ACCESS_VOLUME, "automq-data", "automq-oauth")
+    mounts = [each for each in broker["volumeMounts"] if each.get("name") not in unneeded]
+    if volumes(cluster):
+        mounts = [
+            each | {"name": _SECRET_VOLUME} if each.get("name") == names.SECRETS_VOLUME else each for each in mounts
+        ]
     return [
         {
             "name": names.RELAY,
@@ -68,7 +87,7 @@ def containers(cluster: Cluster, broker: Manifest) -> list[Manifest]:
                 {"name": names.RELAY_ADMIN_PORT_NAME, "containerPort": contract.ADMIN_PORT},
             ],
             "resources": cluster.relay.resources,
-            "volumeMounts": [each for each in broker["volumeMounts"] if each.get("name") not in unneeded],
+            "volumeMounts": mounts,
         }
     ]
 

@@ -45,7 +45,7 @@ def stage(snapshot: Snapshot, cluster: Cluster) -> InternalTls:
     if opposite in used:
         is_ready = snapshot.supports_optional_tls and has_certificate(snapshot.secret)
         return InternalTls.OPTIONAL if InternalTls.OPTIONAL in used or is_ready else opposite
-    if wanted in used or (_is_rolled_out(snapshot) and not _would_cut_off_backup(snapshot, wanted)):
+    if wanted in used or (_is_rolled_out(snapshot) and not _backups_cut_off(snapshot, wanted)):
         return wanted
     return InternalTls.OPTIONAL
 
@@ -64,6 +64,13 @@ def is_allowed(snapshot: Snapshot, cluster: Cluster) -> bool:
 def is_still_off(snapshot: Snapshot, cluster: Cluster) -> bool:
     """Whether clients use TLS while a broker accepts plaintext from other brokers."""
     return cluster.tls_secret is not None and {cluster.internal_tls, *stages_in_use(snapshot)} != {InternalTls.REQUIRED}
+
+
+def awaited_backups(snapshot: Snapshot, cluster: Cluster) -> tuple[str, ...]:
+    """Return the backup Jobs that must end before the brokers may require TLS."""
+    if cluster.tls_secret is None or cluster.internal_tls is not InternalTls.OPTIONAL:
+        return ()
+    return tuple(_backups_cut_off(snapshot, InternalTls.REQUIRED))
 
 
 def supports_optional_tls(snapshot: Snapshot, cluster: Cluster, answers: Mapping[int, Metadata]) -> bool:
@@ -105,7 +112,7 @@ def _is_rolled_out(snapshot: Snapshot) -> bool:
     return True
 
 
-def _would_cut_off_backup(snapshot: Snapshot, wanted: InternalTls) -> bool:
-    """Whether a running backup calls the admin port in a way that `wanted` refuses. It calls until it ends."""
+def _backups_cut_off(snapshot: Snapshot, wanted: InternalTls) -> list[str]:
+    """Return the running backup Jobs that call the admin port in a way that `wanted` refuses. They call until they end."""
     running = (each for each in jobs_of(snapshot, names.BACKUP) if not is_job_finished(each))
-    return any(calls_with_tls(each) != (wanted is InternalTls.REQUIRED) for each in running)
+    return [each["metadata"]["name"] for each in running if calls_with_tls(each) != (wanted is InternalTls.REQUIRED)]

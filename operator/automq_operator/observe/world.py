@@ -125,6 +125,7 @@ def world_of(
         features_off=metadata.cluster.features_off if metadata else (),
         is_internal_tls_off=internal_tls.is_still_off(snapshot, cluster),
         is_internal_tls_allowed=internal_tls.is_allowed(snapshot, cluster),
+        backups_delaying_tls=internal_tls.awaited_backups(snapshot, cluster),
         configs=_in_force(metadata),
         configs_managed=managed,
         configs_wanted=tuple(configs.items()),

@@ -111,7 +111,10 @@ def _upgrade_pending(world: World) -> list[ConditionValue]:
         return []
     is_due = world.features_due if world.features_off else world.is_internal_tls_allowed
     when = "the rollout has ended" if is_due else "spec.featureUpgrades is Automatic"
-    return [ConditionValue("UpgradePending", True, "FeaturesOff", f"off until {when}: {', '.join(off)}")]
+    message = f"off until {when}: {', '.join(off)}"
+    for job in world.backups_delaying_tls:
+        message += f". TLS waits for the backup Job {job} to end; delete the Job if it is stuck"
+    return [ConditionValue("UpgradePending", True, "FeaturesOff", message)]
 
 
 def _why_paused(world: World) -> str:

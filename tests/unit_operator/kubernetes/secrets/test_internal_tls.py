@@ -6,6 +6,7 @@
 import asyncio
 import ssl
 import time
+from dataclasses import replace
 from itertools import pairwise
 from random import Random
 
@@ -23,6 +24,7 @@ from automq_operator.act.connect import brokers_of
 from automq_operator.broker_api import Address, BrokerApi, NoAnswerError, Trust
 from automq_operator.gateway.app import application
 from automq_operator.gateway.directory import Directory
+from automq_operator.manifests import config
 from automq_operator.manifests.manifests import internal_secret
 from automq_operator.platforms.kubernetes.api.broker_polls import PollingBrokerApi, open_session
 from fakes.kubernetes import jobs
@@ -220,6 +222,7 @@ def test_prometheus_and_backups_reach_every_broker_throughout_the_changeover():
         world.run(reconciler, 1)
         check()
     assert [names.internal_tls_of(world.pod(each)) for each in range(3)] == ["optional"] * 3, "the backup still runs"
+    assert f"waits for the backup Job {job['metadata']['name']}" in world.condition("UpgradePending")["message"]
     jobs.finish(world, job)
     for pod in [each for each in world.api.of("Pod") if each["metadata"]["name"].startswith("orders-backup")]:
         world.api.remove(pod, is_forced=True)
@@ -341,3 +344,30 @@ def test_the_operator_and_the_gateway_verify_the_admin_port_despite_settings_for
         await server.stop()
 
     asyncio.run(scenario())
+
+
+def test_a_stored_setting_does_not_let_brokers_accept_plaintext():
+    made = cluster("full")
+    brokers = made.spec.brokers.model_copy(update={"config": {"automq.tls.allow.plaintext": "true"}})
+    text = config.common(replace(made, spec=made.spec.model_copy(update={"brokers": brokers})))
+    assert ("INTERNAL:SSL" in text, "allow.plaintext" in text) == (True, False)
+
+
+def test_a_relay_can_read_the_inter_broker_secret_and_no_other():
+    world = KubeWorld.of(nodes=8, zones=("a", "b"))
+    world.create(**TLS, relay={}, zones=["a", "b"])
+    world.settle(reconciler := world.operator())
+
+    def files():
+        pod = world.pod(0)["spec"]
+        mounted = {each["name"] for each in pod["containers"][1]["volumeMounts"]}
+        sources = [each.get("secret", {}) for each in pod["volumes"] if each["name"] in mounted]
+        (source,) = [each for each in sources if each.get("secretName") == "orders-internal"]
+        wanted, present = {each["key"] for each in source["items"]}, set(held(world, "orders-internal"))
+        assert source["optional"] or wanted <= present, "the pod could not start"
+        return wanted & present
+
+    assert files() == {names.SECRET_KEY}
+    annotate(world, names.ROTATE_SECRET, "today")
+    world.run(reconciler, 3)
+    assert files() == {names.SECRET_KEY, names.PREVIOUS_SECRET_KEY}
