@@ -13,6 +13,12 @@ from typing import Final, NamedTuple
 from automq_broker.kernel.errors import Refused
 
 _FLAGS: Final = ("required", "requisite", "sufficient", "optional")
+_BUILT_IN: Final = (
+    "org.apache.kafka.common.security.plain.PlainLoginModule",
+    "org.apache.kafka.common.security.scram.ScramLoginModule",
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
+    "com.sun.security.auth.module.Krb5LoginModule",
+)
 _TOKEN: Final = re.compile(
     r"""\s*(?:(?P<comment>//[^\n]*|/\*.*?\*/)
     |"(?P<double>(?:[^"\\]|\\.)*)"|'(?P<single>(?:[^'\\]|\\.)*)'
@@ -25,10 +31,20 @@ _ESCAPES: Final = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "
 
 @dataclass(frozen=True, slots=True)
 class LoginModule:
-    """One JAAS login module: the last part of its class name, and its options."""
+    """One JAAS login module: its class name, and its options."""
 
-    name: str
+    class_name: str
     options: dict[str, str] = field(repr=False)
+
+    @property
+    def name(self) -> str:
+        """The class name without its package."""
+        return self.class_name.rpartition(".")[2]
+
+    @property
+    def is_custom(self) -> bool:
+        """Whether the class is none of those that Kafka's mechanisms use. Their packages may be abbreviated."""
+        return not any(f".{each}".endswith(f".{self.class_name}") for each in _BUILT_IN)
 
     @property
     def users(self) -> dict[str, str]:
@@ -79,7 +95,7 @@ def parse_jaas_file(text: str) -> dict[str, list[LoginModule]]:
 def _module(tokens: list[_Token]) -> LoginModule:
     if len(tokens) < 2 or tokens[0].kind != "word" or tokens[1].text.lower() not in _FLAGS:
         raise Refused('a JAAS line begins with a login module and "required"')
-    return LoginModule(tokens[0].text.rpartition(".")[2], dict(_options(tokens[2:])))
+    return LoginModule(tokens[0].text, dict(_options(tokens[2:])))
 
 
 def _options(tokens: list[_Token]) -> Iterator[tuple[str, str]]:

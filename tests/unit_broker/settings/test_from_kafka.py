@@ -171,6 +171,17 @@ def test_a_listeners_own_users_replace_those_of_the_jaas_file(tmp_path: Path) ->
     assert load(*PLAIN, own, **naming(file)).logins["OUT"].plain_users == {"bob": "pw"}
 
 
+@pytest.mark.parametrize("name", ["com.example.LdapLoginModule", "com.example.PlainLoginModule"])
+def test_a_custom_login_class_stops_the_start(tmp_path: Path, name: str) -> None:
+    module = f'{name} required user_ann="hunter2";'
+    (file := tmp_path / "jaas.conf").write_text(JAAS.replace("KafkaServer {", f"KafkaServer {{ {module}", 1))
+    for message in (
+        refusal(*PLAIN, **naming(file)),
+        refusal(*PLAIN, f"listener.name.out.plain.sasl.jaas.config={module}"),
+    ):
+        assert (f"{name}, but Java classes cannot run here" in message, "hunter" in message) == (True, False)
+
+
 @pytest.mark.parametrize("text", [None, JAAS[:-4], JAAS.replace("required", ""), 'user_ops="hunter2";'])
 def test_a_bad_jaas_file_stops_only_a_broker_that_needs_it(tmp_path: Path, text: str | None) -> None:
     file = tmp_path / "jaas.conf"

@@ -9,7 +9,7 @@ from automq_broker.security.jaas import parse_jaas
 from automq_broker.security.oauth import OAUTHBEARER
 from automq_broker.security.plain import PLAIN
 from automq_broker.security.scram import MECHANISMS
-from automq_broker.settings.kafka_variables import JaasFile
+from automq_broker.settings.kafka_variables import OPTIONS_VARIABLE, JaasFile
 from automq_broker.settings.listeners import Listener
 from automq_broker.settings.schema.fields import Group, Update, boolean, integer, long, names
 
@@ -19,6 +19,7 @@ PLAIN_JAAS: Final = "plain.sasl.jaas.config"
 SERVED: Final = (*(each.name for each in MECHANISMS), PLAIN, OAUTHBEARER)
 _READABLE: Final = (PLAIN, OAUTHBEARER)
 """Mechanisms whose credentials an eavesdropper can replay."""
+_NO_JAVA: Final = "but Java classes cannot run here. List the users in Kafka's PlainLoginModule, or use SCRAM or OAuth"
 
 
 class SaslSettings(Group):
@@ -108,6 +109,10 @@ def _users_in_file(listener: Listener, file: JaasFile | None) -> Mapping[str, st
     As in Kafka, the listener's section overrides KafkaServer, and the first module with a user wins.
     """
     modules = file.modules(f"{listener.name.lower()}.KafkaServer", "KafkaServer") if file is not None else []
+    if custom := next((each for each in modules if each.is_custom), None):
+        raise Refused(
+            f"listener {listener.name}: the JAAS file of {OPTIONS_VARIABLE} names {custom.class_name}, {_NO_JAVA}"
+        )
     plain = [each for each in modules if each.name == "PlainLoginModule"]
     return {name: password for each in reversed(plain) for name, password in each.users.items()} if plain else None
 
@@ -118,6 +123,8 @@ def _users_in_setting(listener: Listener, jaas: str) -> Mapping[str, str]:
         module = parse_jaas(jaas)
     except Refused as refused:
         raise Refused(f"{key}: {refused}") from None
+    if module.is_custom:
+        raise Refused(f"{key} must name PlainLoginModule. It names {module.class_name}, {_NO_JAVA}")
     if module.name != "PlainLoginModule":
         raise Refused(f'{key} must name PlainLoginModule, with users as user_NAME="PASSWORD"')
     return module.users
