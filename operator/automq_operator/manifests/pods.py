@@ -176,6 +176,7 @@ def volumes(cluster: Cluster) -> list[Manifest]:
             "name": names.SECRETS_VOLUME,
             "secret": {"secretName": names.internal_secret(cluster.name), "defaultMode": 0o440},
         },
+        # A follower spills its copies here. A sizeLimit would evict the pod, where a lack of space only slows its leaders.
         {"name": "automq-data", "emptyDir": {}},
         {"name": "automq-tmp", "emptyDir": {"sizeLimit": "256Mi"}},
     ]
