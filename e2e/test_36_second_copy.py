@@ -130,7 +130,8 @@ def start_drill(kubectl: Kubectl, clients: Load, victim: Victim, seconds: float,
 
 def row_of(kubectl: Kubectl, node_id: int) -> dict[str, Any]:
     """Return the broker's entry in the cluster's status."""
-    return next(each for each in status(kubectl)["brokers"] if each["id"] == node_id)
+    rows: list[dict[str, Any]] = status(kubectl)["brokers"]
+    return next(each for each in rows if each["id"] == node_id)
 
 
 def test_copied_topics_lose_nothing_with_a_node_and_its_volume(

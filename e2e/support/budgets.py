@@ -1,6 +1,10 @@
 """The time limits of the end-to-end tests, in seconds. They include Kubernetes' own delays.
 
 They assume two otherwise idle cores. On a busy machine, set AUTOMQ_E2E_PATIENCE=3 to triple them.
+
+A kubelet renews its Lease, and reports a volume as in use before it mounts it, every 10 s. A silent node becomes NotReady
+after 50 s, and its pods are evicted 5 min later. Pods are garbage-collected every 20 s, those of a deleted node after 40 s
+more. Without the out-of-service taint, a volume that a dead node reports as in use is detached after 6 min.
 """
 
 import os

@@ -2,8 +2,20 @@
 
 Each kind has its own kopf instance, because the kinds have different namespaces and their CRDs may be installed at
 different times. The event handler passes each change to an informer (observe.api.informers), which wakes the
-reconcilers. kopf adds no finalizer and no annotation for an event handler. Decision 0009 explains why kopf's indices
-are not used.
+reconcilers. kopf adds no finalizer and no annotation for an event handler.
+
+kopf 1.45 cannot do three things, so the operator does them itself:
+
+- The cache. With indices, kopf runs no handler until every indexed kind has been listed in every namespace, so one
+  forbidden namespace would block all others. An index also keeps a resource that was deleted while the watch was down.
+- Knowing whether the cache is current. Handlers learn neither that a list is complete nor that a watch is down, so the
+  operator gives kopf an HTTP session that sees both. A complete list replaces a namespace's cache. Before the first
+  list, or after ten seconds without a watch, the namespace counts as unreadable, never as empty.
+- Informers for all other kinds. Failover needs a pod's events in order, and kopf orders events only within one uid, so
+  a replacement pod can overtake the deletion of its predecessor. kopf also needs about a millisecond for each event,
+  and thousands of Nodes change constantly. Optional kinds are watched only after a permission check.
+
+For the custom resources, the operator restores the order of events by their resourceVersion.
 """
 
 import asyncio

@@ -2,6 +2,16 @@
 
 Each broker advertises a proxy (`loader/zone_distance.c`) as its inter-broker listener. The proxy is a process of its own,
 so no broker is charged for its CPU time. Clients and the bucket are reached without it.
+
+The rows `copies`, `three_brokers_copied` and `copy_*` use this cluster:
+
+- Bytes between brokers are the kernel's counters of all their connections, in both directions, divided by the bytes of
+  the batches. They include heartbeats and metadata. The target excludes TCP/IP headers, which a row's note adds.
+- A frozen follower is stopped for 0.8 s of every 0.9 s, because its leader would replace it after a second.
+- Faults are silent: iptables drops the lost broker's packets in a network namespace. No operator runs.
+- Failover is timed by running Java clients with `request.timeout.ms=5000` and `socket.connection.setup.timeout.ms=2000`.
+  A group works once it has read and committed, in every partition, a record that was sent after the fault.
+- Leaders avoid the controller as a follower, so `copy_controller_loss` first freezes another follower.
 """
 
 import os

@@ -5,6 +5,9 @@ it has its own pid, session, environment and streams, takes signals, and ends wi
 
 A new interpreter is started instead outside of pytest, on other systems than Linux, with TEST_FORK=0 in the command's
 environment, and where that environment has variables of its own for the interpreter, such as PYTHONPATH.
+
+`ps` shows a fork as `fork_server.py`. A test that measures a broker's memory gives it the environment `NOT_FORKED`. When a
+command's imports move, update the list of modules here, or every fork imports them again.
 """
 
 import itertools
