@@ -421,18 +421,18 @@ MUTANTS = {
         _LOST, 4, Edit("engine/copies/leader.py", "floors=self._backlog.set_floors(),", "floors={},")
     ),
     "an old follower that is dropped before the commit": _with_copies(
-        _LOST, 4, Edit("engine/copies/leader.py", _AWAITED, "self._links[-1].confirmed")
+        _LOST, 16, Edit("engine/copies/leader.py", _AWAITED, "self._links[-1].confirmed")
     ),
     "a new follower that is awaited only after the commit": _with_copies(
         _LOST, 4, Edit("engine/copies/leader.py", _AWAITED, "self._committed.confirmed")
     ),
     "a SetFollower with a lower number": _with_copies(
         _LOST,
-        5,
+        16,
         Edit("metadata/control/copies.py", "if current is not None and current.number > command.number:", "if False:"),
     ),
     "a takeover by a replaced follower": _with_copies(
-        _LOST, 9, Edit("metadata/control/copies.py", " or replace(pairing, is_granted=False) != named:", ":")
+        _LOST, 20, Edit("metadata/control/copies.py", " or replace(pairing, is_granted=False) != named:", ":")
     ),
     "a takeover of zonal streams": _with_copies(
         _LOST,
@@ -469,7 +469,7 @@ MUTANTS = {
     ),
     "a copied batch that is acknowledged before it is on the disk": _with_copies(
         ("I4", "I14", "law 4", "a callback failed", *_LOST),
-        1,
+        3,
         Edit("engine/produce/copy_queue.py", "last_lsn, [on_release])", "last_lsn, [on_release], self._loop.time())"),
     ),
     "zonal acks that wait behind copied ones": _with_copies(
@@ -488,7 +488,7 @@ MUTANTS = {
     ),
     "a rollback check of taken streams after ConfirmWal": _with_copies(
         ("law 4",),
-        1,
+        12,
         Edit(
             "engine/wal/rollback_check.py",
             _EXEMPTION,

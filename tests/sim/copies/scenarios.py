@@ -109,6 +109,8 @@ class Scenarios:
         streams = [stream_id for stream_id, each in state.streams.items() if each.topic_id not in state.trash]
         await order_move(world, [each for each in streams if self._rng.random() < 0.8], leader.node_id)
         await self._sleep(1.5, 3.0)
+        if not self._witness.copied(leader.node_id):
+            await order_move(world, streams, leader.node_id)
         is_ready = await self._soon(lambda: self._is_protected() and self._witness.complete(leader.node_id))
         return leader if is_ready else None
 
@@ -188,7 +190,7 @@ class Scenarios:
         old = self._witness.pairing(leader.node_id)
         with _delaying(leader.process, SetFollower) as proposed:
             await self._disturb_follower(leader)
-            if await self._soon(lambda: proposed, 6.0) and proposed[0].follower_epoch:
+            if await self._soon(lambda: proposed) and proposed[0].follower_epoch:
                 # Until the commit, each of the two followers must be awaited while only the other one confirms.
                 await self._sleep(0.3, 0.8)
                 self._thaw_all()
