@@ -545,6 +545,7 @@ IN_CI = (
     "a WAL recovery that drops trashed streams",
     "a marker for a trashed partition that counts as written",
     "a restore point that lets transactions commit",
+    "a takeover of zonal streams",
 )
 """A mutant or two for each kind of simulation show that its checks still work. `make test-all` runs the others."""
 
