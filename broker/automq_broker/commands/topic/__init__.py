@@ -142,7 +142,7 @@ def create(
 def describe(
     cluster: Cluster, names: tuple[str, ...], urls: tuple[str, ...], admin_ca_file: Path | None, as_json: bool
 ) -> None:
-    """Show a topic's offsets, durability, copies and non-default configs.
+    """Show a topic's offsets, durability and non-default configs.
 
     It also says if the topic has a hold after a restore, or is protected from deletion.
 
