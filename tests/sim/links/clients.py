@@ -155,9 +155,12 @@ class LinkAdmin(Admin):
 
     async def resume(self) -> None:
         """Try to create or resume the link, unless it is running."""
-        link = links.link_named(self.scene.world.agreed_on(), LINK)
-        if link is None or link.is_paused:
+        if self._is_stopped():
             await self._apply(is_paused=False)
+
+    def _is_stopped(self) -> bool:
+        link = links.link_named(self.scene.world.agreed_on(), LINK)
+        return link is None or link.is_paused
 
     async def promote_all(self) -> None:
         """Start cut-overs until all topics are promoted."""
@@ -167,6 +170,9 @@ class LinkAdmin(Admin):
 
     async def verify(self, on_progress: Callable[[], None]) -> None:
         """Compare all batches as `automq link verify` does. A side that could not be read is tried again."""
+        # A paused link is rightly reported as a difference, and may have been paused with its copy complete.
+        while self._is_stopped():
+            await asyncio.sleep(0.1)
         after, reached = "", set()
         while True:
             found = await self._call(api.VerifyLinkRequest(link=LINK, full=True, after=after))
