@@ -68,14 +68,15 @@ class Cluster:
 
     def admin_command(self, *words):
         everyone = [f"--admin=http://127.0.0.1:{each.admin_port}" for each in self.brokers]
-        assert run([*words, *everyone, f"--token-file={self._token_file}"]) == OK
+        return run([*words, *everyone, f"--token-file={self._token_file}"])
 
     def finish_and_lose_a_disk(self):
         """Turn second copies on for all topics, and then destroy a broker together with its WAL."""
         kafka = KafkaAdmin({"bootstrap.servers": self.bootstrap})
         for topic in kafka.list_topics(timeout=30).topics.keys() - INTERNAL_TOPICS:
             self.topic_command("configs", topic, "--set", "min.insync.replicas=2")
-        self.admin_command("cluster", "finish-upgrade", "--second-copies", "--yes")
+        finish = ("cluster", "finish-upgrade", "--second-copies", "--yes")
+        wait_until(lambda: self.admin_command(*finish) == OK, 30, "all have reported their levels", every_s=0.5)
         for each in self.brokers:
             wait_until(lambda each=each: "follower chosen" in each.process.log(), 60, "every broker has a follower")
         wait_until(self.is_settled, 60, "the partitions are open again")

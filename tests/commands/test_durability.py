@@ -67,9 +67,8 @@ def test_a_topic_with_three_replicas_shows_its_copies_and_where_they_are(brokers
     first = brokers[0]
     shell, visit, url = Shell(first.bootstrap), Visit(first.admin_port), f"http://127.0.0.1:{first.admin_port}"
     options = ("--admin", url, "--token-file", tmp_path / "token")
-    assert (
-        "Raised durability.version=2." in automq("cluster", "finish-upgrade", "--second-copies", "--yes", *options).out
-    )
+    turn_on = ("cluster", "finish-upgrade", "--second-copies", "--yes", *options)
+    wait_until(lambda: "Raised durability.version=2." in automq(*turn_on).out, 30, "both have reported their levels")
     assert shell("topic", "create", "payments", "--partitions", 2, "--replication-factor", 3).code == 0
     for partition in (0, 1):
         assert shell("produce", "payments", "--partition", partition, text="one\n").code == 0
