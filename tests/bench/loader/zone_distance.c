@@ -2,7 +2,7 @@
  *
  *   zone_distance ONE_WAY_MICROSECONDS PORT:TARGET_PORT...
  *
- * It prints "ready" once it listens. Each direction of a connection has a thread, so a frozen server delays nobody else.
+ * It prints "ready" once it listens. Each direction of a connection has a thread, so a frozen server delays no other one.
  */
 #include "measure.h"
 

@@ -156,7 +156,7 @@ def _fail_over(
             )  # fmt: skip
             wait_zeroed(zones.cluster.brokers[victim - 1])
             is_follower = victim in zones.followers().values()
-            assert is_follower or fault is _cut_off, f"broker {victim} follows nobody"
+            assert is_follower or fault is _cut_off, f"broker {victim} follows no leader"
             found = clients.run({"fault.ns": int(1e9 * fault(zones, firewall, victim)), "window.ms": 0})
         finally:
             clients.stop()

@@ -54,7 +54,7 @@ class MemorySpill:
 
     async def read(self, number: int) -> bytes:
         if self.is_damaged or number not in self.files:
-            raise SpillFailed("damaged (twin)")
+            raise SpillFailed("damaged (fake)")
         return self.files[number]
 
     def delete(self, number: int) -> None:
@@ -140,7 +140,7 @@ class CopyWorld(ClusterWorld):
             if not isinstance(request, CopyBatchesRequest):
                 return await serve_metadata(request)
             if broker.running is None:
-                raise PeerUnavailable("not served yet (twin)")
+                raise PeerUnavailable("not served yet (fake)")
             return broker.engine.copy_store.receive(request)
 
         self.network.handlers[member.endpoint] = serve

@@ -52,7 +52,7 @@ class SimSpill:
         await asyncio.sleep(self._rng.uniform(*_LATENCY_S))
         data = b"".join(pieces)
         if len(data) > self.free_bytes() or self._rng.random() < self._faults.write_fails:
-            raise SpillFailed("no space left on device (twin)")
+            raise SpillFailed("no space left on device (fake)")
         number = next(self._numbers)
         self.files[number] = data
         if self._rng.random() < self._faults.damaged:
@@ -65,7 +65,7 @@ class SimSpill:
         """See Spill.read."""
         await asyncio.sleep(self._rng.uniform(*_LATENCY_S))
         if number not in self.files or number in self.damaged:
-            raise SpillFailed(f"file {number} is deleted or damaged (twin)")
+            raise SpillFailed(f"file {number} is deleted or damaged (fake)")
         return self.files[number]
 
     def delete(self, number: int) -> None:

@@ -215,4 +215,4 @@ def test_a_broker_that_was_taken_over_whole_leaves_no_pairing(world):
     world.do(commands.TakeoverDone(node_id=LEADER, broker_epoch=epoch))
     assert world.state.nodes[LEADER].status is NodeStatus.STOPPED
     assert copies.pairing_of(world.state, world.state.nodes[LEADER]) is None
-    assert copies.is_taken(world.state, LEADER, COPIED), "nobody has read its disk"
+    assert copies.is_taken(world.state, LEADER, COPIED), "no process has read its disk"

@@ -182,10 +182,10 @@ def _accept(client: AdminClient, broker: admin.Broker) -> admin.WalLossAccepted:
         volume_uuid=broker.volume_uuid,
         volume_handle=broker.volume_handle,
     )
-    patient, ends_at = client.with_timeout(_REQUEST_S), time.monotonic() + _SAVING_S
+    slow_client, ends_at = client.with_timeout(_REQUEST_S), time.monotonic() + _SAVING_S
     while True:
         try:
-            return patient.send_request(admin.ACCEPT_WAL_LOSS, admin.WalLossAccepted, question)
+            return slow_client.send_request(admin.ACCEPT_WAL_LOSS, admin.WalLossAccepted, question)
         except ErrorResponse as refusal:
             if refusal.code != refusals.SAVING_COPY:
                 raise

@@ -4,7 +4,7 @@ The follower holds a batch only until it is in the bucket. `metadata.durability`
 `metadata.copies` what the metadata store. Timers choose only the moment of a step, never its safety.
 
 **Writing.** A copied batch goes to the WAL and to the follower in parallel. It becomes readable, is acknowledged and may
-be uploaded only when both have it (`engine.produce.copy_queue`). So nobody sees a batch that a takeover could drop. The
+be uploaded only when both have it (`engine.produce.copy_queue`). So no client sees a batch that a takeover could drop. The
 follower stores bytes and does no work for each batch (`store`). `backlog` uploads early to keep the copy small.
 
 **Choosing a follower** (`leader`, `choice`). One procedure serves the start, a stop of the follower and its failure:
