@@ -116,8 +116,9 @@ spec:
                 - Manual
                 - Automatic
                 description: 'Automatic: after a rollout, the operator raises all feature levels to those of the new release,
-                  and turns on what the last release could not work with. You then cannot roll back. Manual: a rollback remains
-                  possible, and the condition UpgradePending lists what is still off.'
+                  and turns on what the last release could not work with. You then cannot roll back. A level can change the
+                  bill, as second copies do, so read the condition UpgradePending first. Manual: a rollback remains possible,
+                  and the condition UpgradePending lists what is still off.'
                 default: Manual
               brokers:
                 type: object
@@ -3410,8 +3411,9 @@ spec:
                 - Manual
                 - Automatic
                 description: 'Automatic: after a rollout, the operator raises all feature levels to those of the new release,
-                  and turns on what the last release could not work with. You then cannot roll back. Manual: a rollback remains
-                  possible, and the condition UpgradePending lists what is still off.'
+                  and turns on what the last release could not work with. You then cannot roll back. A level can change the
+                  bill, as second copies do, so read the condition UpgradePending first. Manual: a rollback remains possible,
+                  and the condition UpgradePending lists what is still off.'
                 default: Manual
               brokers:
                 type: object

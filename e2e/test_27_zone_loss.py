@@ -149,6 +149,8 @@ def test_wals_on_disks_are_given_up_by_zone_and_their_records_are_exported_later
     figure("accept-wal-loss, including the list of groups", accepted - asked)
     lost = {row["partition"] for each in answer["brokers"] for row in each["lost"] if row["topic"] == TOPIC}
     assert {each["node_id"] for each in answer["brokers"]} == set(victims.values())
+    # The followers in the other zone have saved the offsets topic.
+    assert {row["topic"] for each in answer["brokers"] for row in each["lost"]} == {TOPIC}
     assert {each["partition"] for each in answer["groups"]["resets"] if each["group"] == group} == lost != set()
     clients.add_producer("after", 50, place=OUTSIDE)
     waiting.until(lambda: outage(kubectl)["reason"] == "PartitionsServed", "the acceptance is reported", seconds=30)

@@ -100,6 +100,7 @@ def test_a_regional_pool_restarts_nothing_and_does_not_slow_zonal_topics(start: 
     before, alone = starts(kubectl), median_ack_seconds(clients)
     kubectl.patch("amq", "orders", {"spec": {"secondPool": POOL}})
     wait_for(kubectl, lambda now: now.get("secondPool", {}).get("readyReplicas") == 3, "the second pool serves")
+    wait_for(kubectl, partial(has_moved, "zonal"), "the offsets topic has moved to the second pool")
     wait_for(kubectl, lambda now: now["durability"]["onlyZonal"] == [], "the offsets topic is regional")
     beside = median_ack_seconds(clients)
     print(f"ack p50 of a zonal topic: {alone * 1000:.1f} ms alone, {beside * 1000:.1f} ms beside a regional pool")

@@ -31,7 +31,6 @@ pytestmark = pytest.mark.usefixtures("cloud_delays")
 
 WITNESS = f"orders-broker-{layout.ZONES[1]}-1000"
 """A broker in the clients' zone, which no fault hits."""
-TOKEN = ("--token-file", "/etc/automq/secrets/admin.token")
 CONFIG = RARE_UPLOADS | {"autobalancer.controller.enable": "false"}
 RATE = 30.0
 TIMEOUTS = "socket.timeout.ms=5000\nsocket.connection.setup.timeout.ms=2000\n"
@@ -97,9 +96,6 @@ def start(
         request.getfixturevalue("operator")
         kubectl.run("uncordon", *lost)
         bootstrap = orders(brokers={"config": CONFIG}, **spec)
-        kubectl.execute(
-            WITNESS, ["automq", "cluster", "finish-upgrade", "--second-copies", "--yes", *TOKEN], seconds=60
-        )
         if is_copied:
             options = [f"--partitions={PARTITIONS}", "--config=min.insync.replicas=2", "--bootstrap-server", bootstrap]
             kubectl.execute(WITNESS, ["automq", "topic", "create", TOPIC, *options], seconds=60)

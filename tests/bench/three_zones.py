@@ -21,8 +21,7 @@ from dataclasses import dataclass
 from unittest import mock
 from urllib.parse import parse_qs, urlsplit
 
-from automq_broker.commands.common.admin_client import ErrorResponse
-from automq_broker.contract import admin, durability
+from automq_broker.contract import admin
 from fakes.processes.child_process import ChildProcess, free_ports, wait_until
 from fakes.processes.zoned_cluster import ZONES
 
@@ -74,19 +73,9 @@ def zone_distance(bench: Bench, routes: Mapping[int, int]) -> Iterator[None]:
         proxy.kill()
 
 
-def _turn_copies_on(cluster: Cluster) -> bool:
-    """Return whether the level was raised. It is refused until every broker's heartbeat has reported its levels."""
-    levels = admin.FeaturesRequest(levels={durability.FEATURE: durability.COPY_LEVEL})
-    try:
-        cluster.api(1).send_request(admin.FEATURES, admin.Features, levels)
-    except ErrorResponse:
-        return False
-    return True
-
-
 @contextmanager
 def three_zones(bench: Bench, settings: Mapping[str, str]) -> Iterator[ThreeZones]:
-    """Start the cluster with second copies, and kill it at the end."""
+    """Start the cluster, and kill it at the end."""
     given = {**settings, **bench.settings}
     with (
         delayed_s3(bench.new_directory()) as uri_of,
@@ -106,5 +95,4 @@ def three_zones(bench: Bench, settings: Mapping[str, str]) -> Iterator[ThreeZone
             zones = ThreeZones(cluster=cluster, bucket_port=int(endpoint.rpartition(":")[2]), inter_broker_ports=ports)
             for node_id, broker in zip(NODE_IDS, cluster.brokers, strict=True):
                 zones.process(node_id).wait_ready(broker.is_ready, 120)
-            wait_until(lambda: _turn_copies_on(cluster), 30, "second copies are on", every_s=0.2)
             yield zones

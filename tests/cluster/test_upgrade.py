@@ -75,7 +75,7 @@ class Cluster:
         kafka = KafkaAdmin({"bootstrap.servers": self.bootstrap})
         for topic in kafka.list_topics(timeout=30).topics.keys() - INTERNAL_TOPICS:
             self.topic_command("configs", topic, "--set", "min.insync.replicas=2")
-        finish = ("cluster", "finish-upgrade", "--second-copies", "--yes")
+        finish = ("cluster", "finish-upgrade", "--yes")
         wait_until(lambda: self.admin_command(*finish) == OK, 30, "all have reported their levels", every_s=0.5)
         for each in self.brokers:
             wait_until(lambda each=each: "follower chosen" in each.process.log(), 60, "every broker has a follower")

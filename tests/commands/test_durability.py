@@ -66,9 +66,6 @@ def test_a_topic_with_three_replicas_shows_its_copies_and_where_they_are(brokers
         broker.start()
     first = brokers[0]
     shell, visit, url = Shell(first.bootstrap), Visit(first.admin_port), f"http://127.0.0.1:{first.admin_port}"
-    options = ("--admin", url, "--token-file", tmp_path / "token")
-    turn_on = ("cluster", "finish-upgrade", "--second-copies", "--yes", *options)
-    wait_until(lambda: "Raised durability.version=2." in automq(*turn_on).out, 30, "both have reported their levels")
     assert shell("topic", "create", "payments", "--partitions", 2, "--replication-factor", 3).code == 0
     for partition in (0, 1):
         assert shell("produce", "payments", "--partition", partition, text="one\n").code == 0
@@ -77,7 +74,7 @@ def test_a_topic_with_three_replicas_shows_its_copies_and_where_they_are(brokers
     described = shell("topic", "describe", "payments")
     assert ("Durability: regional" in described.out, f"Copies: {where}" in described.out) == (True, True), described
     assert WARNING not in described.err + first.process.log()
-    status = automq("cluster", "status", *options)
+    status = automq("cluster", "status", "--admin", url, "--token-file", tmp_path / "token")
     assert "Copies      broker 2 (b) copies to 1 (a)" in status.out
     assert 'automq_topic_copies{topic="payments"} 2' in AdminClient([url]).page("/metrics")
 
@@ -88,7 +85,7 @@ def test_a_tool_may_write_back_every_config_that_it_reads_and_a_lost_guarantee_i
     disk.start()
     shell, kafka = Shell(disk.bootstrap), KafkaAdmin({"bootstrap.servers": disk.bootstrap})
     create_with_three_replicas(disk, "payments")
-    assert "--second-pool" in shell("topic", "configs", "payments", "--set", f"{TOPIC_CONFIG}=regional").err
+    assert "brokers in two zones" in shell("topic", "configs", "payments", "--set", f"{TOPIC_CONFIG}=regional").err
     bucket.start()
     assert shell("topic", "configs", "payments", "--set", f"{TOPIC_CONFIG}=regional", "--wait", 30).code == 0
 

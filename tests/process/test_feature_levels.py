@@ -66,8 +66,11 @@ def test_it_refuses_to_join_release_0_3_0_and_opens_its_data_after_a_crash(tmp_p
             return capsys.readouterr().out
 
         wait_until(lambda: "Took restore point" in manage("point", "take"), 60, "a point is taken", every_s=0.5)
-        assert "finish-upgrade`: dead-letter topics, address ranges in ACLs" in manage("cluster", "status")
-        assert manage("cluster", "finish-upgrade", "--yes") == "Raised metadata.version=33, share.version=2.\n"
+        still_off = manage("cluster", "status").partition("finish-upgrade`: ")[2]
+        assert all(each in still_off for each in ("dead-letter topics", "second copies", "address ranges in ACLs"))
+        raised, _, gained = manage("cluster", "finish-upgrade", "--yes").partition(" Now on: ")
+        assert raised == "Raised durability.version=2, metadata.version=33, share.version=2."
+        assert "traffic between zones" in gained
         assert "finish-upgrade" not in manage("cluster", "status")
 
 

@@ -138,8 +138,8 @@ def replication_warning(replication_factor: int, wanted: Durability, *, is_copie
         return ""
     return (
         f"replication factor {replication_factor} makes no copy here, so the newest records are on one disk. A copy "
-        "needs a second broker, `automq cluster finish-upgrade --second-copies`, and a topic that is not set to be "
-        "zonal: see docs/concepts/durability.md"
+        "needs a second broker, a finished upgrade, and a topic that is not set to be zonal: see "
+        "docs/concepts/durability.md"
     )
 
 

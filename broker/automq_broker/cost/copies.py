@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from automq_broker.contract.admin import CostCategory, TopicUsage, Usage
-from automq_broker.contract.durability import OPT_OUT_OF_COPIES
+from automq_broker.contract.durability import COPY_LEVEL, FEATURE, OPT_OUT_OF_COPIES
 from automq_broker.cost.line_items import Driver, Line
 from automq_broker.cost.prices import Prices
 from automq_broker.cost.workload import MONTH, Workload
@@ -41,7 +41,10 @@ def notes_of_cluster(usage: Usage, load: Workload, prices: Prices) -> Iterator[s
         return
     cost = f"${per_month(usage.copies.cross_zone_bytes_per_s, prices):,.2f} a month between zones{_of(usage.topics)}"
     if not usage.copies.is_enabled:
-        what = f"Second copies are off, and are not in these bills. Once they are turned on, they add {cost}."
+        what = (
+            f"Second copies are off, and are not in these bills. Once the upgrade's last step raises {FEATURE} to "
+            f"{COPY_LEVEL}, they add {cost}."
+        )
     elif load.relayed.value:
         what = f"The relay does not carry second copies. They cost {cost}."
     else:

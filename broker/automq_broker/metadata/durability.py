@@ -273,10 +273,7 @@ def check_configs(state: StateTables, kind: int, resource: str, changed: Mapping
                 "it needs brokers in two zones (broker.rack), or brokers with a WAL in the bucket or on a regional disk"
             )
         else:
-            reason = (
-                "no broker has a regional WAL. Add brokers with a WAL in the bucket or on a regional disk "
-                "(spec.secondPool, or automq up --second-pool), or turn on second copies"
-            )
+            reason = "no broker has a regional WAL, and second copies are off until the upgrade's last step"
         raise ClientFault(ErrorCode.INVALID_CONFIG, f"Invalid value {changed[name]} for configuration {name}: {reason}")
 
 

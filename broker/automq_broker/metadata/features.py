@@ -89,9 +89,6 @@ FEATURES: Final[Mapping[str, Feature]] = {
 33 is 4.4-IV2.
 """
 
-_STANDARD: Final = {name: feature.highest for name, feature in FEATURES.items()} | {durability.FEATURE: 1}
-"""The levels of a new cluster, and after the upgrade's last step. A higher one is a preview, raised only by name."""
-
 _ENABLED_BY: Final = {
     (TRANSACTION_VERSION, 1): "transactions",
     (TRANSACTION_VERSION, 2): "the protection against hanging transactions",
@@ -101,8 +98,12 @@ _ENABLED_BY: Final = {
     (STREAMS_VERSION, 1): "streams groups",
     (METADATA_VERSION, CIDR_ACLS_LEVEL): "address ranges in ACLs",
     (METADATA_VERSION, UNREGISTER_CONTROLLER_LEVEL): "the UnregisterController API",
+    (durability.FEATURE, durability.COPY_LEVEL): (
+        "second copies of replicated and internal topics (they cost traffic between zones, which `automq cost` prices; "
+        f"to opt out, {durability.OPT_OUT_OF_COPIES})"
+    ),
 }
-"""What users gain from each level, in the words of the cluster's status. Every feature's standard level has an entry."""
+"""What users gain from each level, in the words of the cluster's status. Every feature's highest level has an entry."""
 
 _NOT_HERE: Final = frozenset({"eligible.leader.replicas.version", "kraft.version"})
 """The features of Kafka 4.4 that this release lacks. `kafka-features upgrade --release-version` names them too."""
@@ -130,7 +131,7 @@ class Update:
 
 def of_new_cluster() -> ConfigsChanged:
     """Return the first record of a new cluster, which finalizes levels as `kafka-storage format` does."""
-    return FEATURE_LEVELS.record({**_STANDARD, _EPOCH: 1})
+    return FEATURE_LEVELS.record({**{name: feature.highest for name, feature in FEATURES.items()}, _EPOCH: 1})
 
 
 def of_rebuilt_cluster() -> ConfigsChanged:
@@ -261,9 +262,9 @@ def known() -> dict[str, Range]:
 
 
 def available(state: StateTables) -> dict[str, int]:
-    """Return the levels that the upgrade's last step sets: the standard one of each feature that is below it."""
+    """Return the levels that the upgrade's last step sets: the highest of each feature that is below it."""
     present = finalized(state)
-    return {name: level for name, level in _STANDARD.items() if present[name] < level}
+    return {name: feature.highest for name, feature in FEATURES.items() if present[name] < feature.highest}
 
 
 def still_off(state: StateTables) -> tuple[str, ...]:

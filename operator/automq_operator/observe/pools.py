@@ -78,7 +78,7 @@ def _why_needed(world: World, node_ids: set[int]) -> str:
     keeps = f"the {names.pool_of(min(node_ids))} pool keeps its brokers"
     if world.durability and world.durability.is_regional_needed and any(each.is_regional for each in brokers):
         advice = (
-            "run the other pool in two zones with second copies, make those topics and the default durability zonal, "
+            "run the other pool in two zones and finish the upgrade, make those topics and the default durability zonal, "
             "or give the pool replicas again"
         )
         return f"RegionalTopics: {keeps}, because regional topics need them; {advice}"
@@ -134,7 +134,7 @@ def problem(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> 
         )
     if early := _premature(cluster, metadata):
         return (
-            f"NoRegionalBrokers: {early[0]}=regional waits for brokers in two zones with second copies, or for a "
+            f"NoRegionalBrokers: {early[0]}=regional waits for brokers in two zones and a finished upgrade, or for a "
             "broker with wal.type S3 or regional volumes"
         )
     return ""

@@ -39,7 +39,8 @@ class AutoMQClusterSpec(Part):
     """Image pull policy, as in a pod spec. The default image, automq/broker without a registry, always uses Never."""
     feature_upgrades: Literal["Manual", "Automatic"] = "Manual"
     """Automatic: after a rollout, the operator raises all feature levels to those of the new release, and turns on
-    what the last release could not work with. You then cannot roll back.
+    what the last release could not work with. You then cannot roll back. A level can change the bill, as
+    second copies do, so read the condition UpgradePending first.
 
     Manual: a rollback remains possible, and the condition UpgradePending lists what is still off.
     """

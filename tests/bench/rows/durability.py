@@ -2,7 +2,8 @@
 change of durability.
 
 Each round measures three brokers with a disk WAL, adds two with a WAL in the bucket, and measures again. The bucket is
-`delayed_s3`. The records of all clients go to a zonal topic, so only the internal topics change their WAL.
+`delayed_s3`. The records of all clients go to a zonal topic, so only the internal topics change their WAL. Without the pool,
+they are copied to a follower.
 """
 
 import os

@@ -4,7 +4,7 @@ Kafka's topics have `min.insync.replicas=2`, and its first broker is also the co
 cloud disk's latency. Our brokers upload to `delayed_s3` every 5 s instead of every minute, so that each round includes
 its share of uploads. A round is too short for object compaction, which the rows of `uploads` measure.
 
-In `three_brokers`, our topic is zonal. In `three_brokers_copied`, it has a
+In `three_brokers`, our topic is zonal, and only the group's offset commits are copied. In `three_brokers_copied`, it has a
 factor of 3, and the brokers of both clusters are 1 ms apart (`bench.three_zones`).
 
 CPU time and bytes sent are sums over the brokers. The bytes go to clients, to other brokers and to the bucket, and are

@@ -42,7 +42,10 @@ def transactions(bench: Bench) -> list[Row]:
 
 
 def end_txn(bench: Bench) -> list[Row]:
-    """Commits over 10 partitions on three brokers, alternating with single records, each of which is one WAL write."""
+    """Commits over 10 partitions on three brokers, alternating with single records, each of which is one WAL write.
+
+    The topic is zonal. The transaction log is copied, as by default, so a commit also waits for a follower.
+    """
     commits, writes = [], []
     with cluster_of(bench) as cluster:
         cluster.make_topic("ends", [1 + index % 3 for index in range(10)])

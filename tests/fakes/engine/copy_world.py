@@ -28,7 +28,6 @@ from fakes.engine.engine_world import ENGINE_CONFIG, Workers, config_of, log_set
 from fakes.engine.handler_context import context_of, received
 from fakes.engine.helpers import Helpers
 from fakes.metadata.cluster_world import ClusterWorld, Member
-from fakes.metadata.meta_world import SECOND_COPIES
 from fakes.storage.memory_wal import MemoryWal, Platter
 from fakes.virtual_time import run_virtual
 
@@ -115,7 +114,6 @@ class CopyWorld(ClusterWorld):
     async def __aenter__(self) -> "CopyWorld":
         for node_id in range(len(self.zones)):
             await self.start(node_id)
-        await self.submit(SECOND_COPIES)
         return self
 
     async def __aexit__(self, *_: object) -> None:

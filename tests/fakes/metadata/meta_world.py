@@ -12,16 +12,12 @@ from automq_broker.kernel.steps import finish
 from automq_broker.metadata import commands, trash
 from automq_broker.metadata.commands import Command, DeleteTopic
 from automq_broker.metadata.invariants import check_draft, findings
-from automq_broker.metadata.keyspaces import FEATURE_LEVELS
 from automq_broker.metadata.records import Record
 from automq_broker.metadata.rows import NO_VOLUME, ObjectRow, RangeRow, ResourceType, TopicRow, Volume
 from automq_broker.metadata.state import State
 from automq_broker.metadata.trash import PurgeTopic
 
 R = TypeVar("R")
-
-SECOND_COPIES = FEATURE_LEVELS.command({"durability.version": 2})
-"""Turns second copies on."""
 
 CLUSTER_ID = "AAAAAAAAAAAAAAAAAAAAAA"
 

@@ -4,8 +4,9 @@ import asyncio
 from random import Random
 from unittest.mock import patch
 
-from automq_broker.contract.durability import COPY_LEVEL, FEATURE
+from automq_broker.contract.durability import FEATURE
 from automq_broker.metadata import features
+from automq_broker.metadata.keyspaces import FEATURE_LEVELS
 from sim.cluster import lasting
 from sim.cluster.checker import ClusterChecker
 from sim.cluster.faults import ClusterFaults
@@ -56,7 +57,11 @@ class ClusterRun(Run):
 
     async def outcome(self) -> Outcome:
         """See Run."""
-        with patch.dict(features._STANDARD, {FEATURE: COPY_LEVEL} if self._begins_with_copies() else {}):
+        if self._begins_with_copies():
+            return await super().outcome()
+        levels = {name: feature.highest for name, feature in features.FEATURES.items()}
+        before_last_step = FEATURE_LEVELS.record({**levels, FEATURE: 1, "epoch": 1})
+        with patch.object(features, "of_new_cluster", lambda: before_last_step):
             return await super().outcome()
 
     def _begins_with_copies(self) -> bool:

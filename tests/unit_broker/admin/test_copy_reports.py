@@ -13,7 +13,7 @@ from automq_broker.metadata.copies import SetFollower
 from automq_broker.metadata.queries import durability_status
 from automq_broker.metadata.rows import ResourceType
 from fakes.engine.copy_world import batch, scenario
-from fakes.metadata.meta_world import SECOND_COPIES, MetaWorld
+from fakes.metadata.meta_world import MetaWorld
 
 
 class Zones(MetaWorld):
@@ -22,7 +22,6 @@ class Zones(MetaWorld):
     def __init__(self, *zones):
         super().__init__()
         self.state.replay(features.of_new_cluster())
-        self.do(SECOND_COPIES)
         for node_id, zone in enumerate(zones, 1):
             self.start(node_id, rack=zone)
 

@@ -111,7 +111,7 @@ def test_replicated_topics_pay_for_copies_if_the_follower_is_or_will_be_in_anoth
         "logs": 0,
     }
     show_cost(cost, as_json=False, explain=False)
-    assert ("copies if turned on, by topic" in capsys.readouterr().out) == (level == 1)
+    assert ("copies after the upgrade, by topic" in capsys.readouterr().out) == (level == 1)
 
 
 def test_rates_are_those_of_the_last_hour():

@@ -20,6 +20,7 @@ from automq_broker.commands.cluster.options import DEGRADED
 from automq_broker.commands.common import stall_detection
 from automq_broker.contract.local import CLUSTER_FILE, LocalCluster
 from automq_broker.kernel.ids import NodeId, ObjectId
+from automq_broker.metadata import features
 from automq_broker.metadata.commands import (
     AllocateObjectIds,
     FenceNode,
@@ -32,7 +33,7 @@ from automq_broker.metadata.copies import CloseFromCopy, SetFollower
 from automq_broker.metadata.rows import NodeStatus
 from automq_broker.objects.keys import data_key
 from fakes.metadata.admin_api import TOKEN, serving
-from fakes.metadata.meta_world import SECOND_COPIES, MetaWorld
+from fakes.metadata.meta_world import MetaWorld
 from fakes.storage.memory_bucket import MemoryStore
 from fakes.system import needs_loopback_range
 
@@ -265,7 +266,7 @@ def test_wal_loss_is_accepted_only_after_it_was_shown_and_confirmed(shell: Shell
 def test_wal_loss_waits_for_the_follower_and_does_not_list_what_it_saves(
     shell: Shell, world: MetaWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    world.do(SECOND_COPIES)
+    world.state.replay(features.of_new_cluster())
     stream_id = world.topic("bills", replication_factor=3, owners=(2,)).partitions[0].stream_id
     world.open(stream_id)
     leader, follower = world.epochs[2], world.epochs[1]

@@ -8,12 +8,12 @@ import pytest
 from automq_broker.kernel.errors import ClientFault, Fenced, NotMine, Retry
 from automq_broker.metadata import commands, copies, features
 from automq_broker.metadata.copies import ClearTakenStreams, CloseFromCopy, SetFollower
-from automq_broker.metadata.keyspaces import STATIC_TOPIC_DEFAULTS
+from automq_broker.metadata.keyspaces import FEATURE_LEVELS, STATIC_TOPIC_DEFAULTS
 from automq_broker.metadata.rows import NodeStatus, ResourceType
 from automq_broker.metadata.serde.snapshots import decode_snapshot, encode_snapshot
 from automq_broker.offline.diverged_histories import choose_tails
 from automq_broker.offline.rebuild_plan import WalTail
-from fakes.metadata.meta_world import CLUSTER_ID, SECOND_COPIES, MetaWorld
+from fakes.metadata.meta_world import CLUSTER_ID, MetaWorld
 
 LEADER, FOLLOWER, OTHER = 0, 1, 2
 COPIED, ZONAL = 1, 2
@@ -21,7 +21,7 @@ COPIED, ZONAL = 1, 2
 
 def cluster(zones="abc"):
     world = MetaWorld()
-    world.do(SECOND_COPIES)
+    world.do(FEATURE_LEVELS.command({"durability.version": 2}))
     for node_id, zone in enumerate(zones):
         world.start(node_id, rack=zone)
     return world

@@ -150,15 +150,6 @@ async def asked_of(member: Any, message: Any, version: int) -> Any:
     return await answer if asyncio.iscoroutine(answer) else answer
 
 
-def test_second_copies_are_raised_only_by_name():
-    world = MetaWorld(nodes=1)
-    assert "durability.version" not in features.available(world.state)
-    world.state.replay(features.of_new_cluster())
-    assert not features.has_copies(world.state)
-    world.do(features.change(world.state, [Update("durability.version", 2, Direction.UPGRADE)], 0, {}))
-    assert (features.has_copies(world.state), features.available(world.state)) == (True, {})
-
-
 def test_only_a_new_cluster_starts_at_the_highest_levels():
     new, rebuilt, older = State("new"), State("rebuilt"), MetaWorld(nodes=2).state
     new.replay(features.of_new_cluster())

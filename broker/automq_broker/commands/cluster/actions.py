@@ -10,7 +10,7 @@ from automq_broker.commands.cluster.release_holds import release_holds
 from automq_broker.commands.cluster.wal_loss import accept_wal_loss, broker_with_id
 from automq_broker.commands.common.admin_client import AdminClient
 from automq_broker.commands.common.output import confirm, console, echo, size_text
-from automq_broker.contract import admin, durability
+from automq_broker.contract import admin
 from automq_broker.kernel.errors import Refused
 
 _POLL_S = 0.5
@@ -213,25 +213,24 @@ Examples:
   automq cluster finish-upgrade --yes --json
 """,
 )
-@click.option("--second-copies", is_flag=True, help="Also turn on second copies, a preview. This cannot be undone.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @client_options
-def finish_upgrade(client: AdminClient, as_json: bool, second_copies: bool, yes: bool) -> None:
+def finish_upgrade(client: AdminClient, as_json: bool, yes: bool) -> None:
     """Raise all feature levels after an upgrade.
 
     Run this when every broker has the new release. It turns on what `automq cluster status` lists as off, including
     Kafka's features. An earlier release that lacks one of the new levels then refuses to start.
     """
-    levels = client.send_request(admin.CLUSTER, admin.Cluster).features_available
-    if second_copies:
-        levels = levels | {durability.FEATURE: durability.COPY_LEVEL}
-        price = "Second copies cost traffic between zones, which `automq cost` shows."
-        echo(f"{price} To keep one copy, {durability.OPT_OUT_OF_COPIES}.", err=True)
-    raised = ", ".join(f"{name}={level}" for name, level in sorted(levels.items()))
+    cluster = client.send_request(admin.CLUSTER, admin.Cluster)
+    raised = ", ".join(f"{name}={level}" for name, level in sorted(cluster.features_available.items()))
+    gained = ", ".join(cluster.features_off)
     if raised and not yes:
-        confirm(f"Raise {raised}? An earlier release that lacks one of these levels cannot start again.")
-    answer = client.send_request(admin.FEATURES, admin.Features, admin.FeaturesRequest(levels=levels))
-    show(answer, as_json, f"Raised {raised}." if raised else "All feature levels are already raised.")
+        confirm(
+            f"This turns on {gained}. Raise {raised}? An earlier release that lacks one of these levels cannot start again."
+        )
+    request = admin.FeaturesRequest(levels=cluster.features_available)
+    answer = client.send_request(admin.FEATURES, admin.Features, request)
+    show(answer, as_json, f"Raised {raised}. Now on: {gained}." if raised else "All feature levels are already raised.")
 
 
 CHANGES = (

@@ -129,7 +129,7 @@ def _show_zones(cost: admin.Cost, traffic: admin.ZoneTraffic) -> None:
 def _show_copies(cost: admin.Cost, copies: admin.CopyUsage) -> None:
     crossing = (each for each in cost.topics if each.cross_zone_copy_bytes_per_s)
     if topics := sorted(crossing, key=lambda each: -each.cross_zone_copy_bytes_per_s)[:_TOPICS_SHOWN]:
-        title = "copies between zones, by topic" if copies.is_enabled else "copies if turned on, by topic"
+        title = "copies between zones, by topic" if copies.is_enabled else "copies after the upgrade, by topic"
         rows = (
             (each.topic, size_text(each.cross_zone_copy_bytes_per_s), _dollars(each.copies_per_month))
             for each in topics

@@ -93,7 +93,8 @@ Examples:
 @click.option(
     "--replication-factor",
     type=click.IntRange(1, 32767),
-    help="2 or more asks for a second copy of the newest records. Default: the broker's default.replication.factor.",
+    help="With 2 or more, a second broker also holds the newest records. Default: the broker's "
+    "default.replication.factor.",
 )
 @click.option("--config", "configs", multiple=True, metavar="KEY=VALUE", help="Set a topic config. Can be repeated.")
 @click.option("--if-not-exists", is_flag=True, help="Succeed if the topic already exists.")

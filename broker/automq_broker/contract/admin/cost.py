@@ -169,7 +169,7 @@ class PoolUsage(Answer):
 class CopyUsage(Answer):
     """The record bytes that leaders send to their followers, or will send once second copies are on."""
 
-    is_enabled: bool = Field(description="False until second copies are turned on. The bills then exclude these bytes.")
+    is_enabled: bool = Field(description="False until the upgrade's last step. The bills then exclude these bytes.")
     bytes_per_s: float
     cross_zone_bytes_per_s: float = Field(description="The part that goes to followers in another zone.")
 

@@ -38,9 +38,9 @@ class TopicSettings(Group):
         1,
         low=1,
         meaning=(
-            "Replication factor of a topic that is created without one. While second copies are off, it is only "
-            "reported to clients. Otherwise 2 or more gives the topic's newest records one more copy, unless the topic "
-            "or automq.default.durability says zonal."
+            "Replication factor of a topic that is created without one. With 2 or more, a follower holds a second "
+            "copy of the topic's newest records, unless the topic or automq.default.durability says zonal. A higher "
+            "factor makes no more copies."
         ),
         why="The default is the same as in Kafka.",
     )
@@ -234,8 +234,9 @@ class TopicSettings(Group):
         low=1,
         update=_CLUSTER,
         meaning=(
-            "It has an effect only while second copies are on. 2 or more then asks for a copy, and with at least three "
-            "brokers, a write with acks=all gets NOT_ENOUGH_REPLICAS instead of a single copy."
+            "With 2 or more, and at least three brokers, a write with acks=all to a copied topic gets "
+            "NOT_ENOUGH_REPLICAS instead of a single copy. Set at run time for the whole cluster, it also makes topics "
+            "with a replication factor of 1 copied. A value in a broker's file does not."
         ),
         why="The default is the same as in Kafka.",
     )
@@ -250,7 +251,7 @@ class TopicSettings(Group):
         ),
         why=(
             "If unset, it is regional in a cluster whose first topics were on regional brokers alone. Otherwise it is "
-            "zonal, but a topic's replication factor or min.insync.replicas can ask for a second copy."
+            "zonal, but a topic whose replication factor or min.insync.replicas is 2 or more is copied."
         ),
     )
     internal_durability: Literal["zonal", "regional"] | None = text(
@@ -263,8 +264,8 @@ class TopicSettings(Group):
             "second copies. It can be set only at run time."
         ),
         why=(
-            "If unset, they ask for a second copy. Offsets and transaction state are regional while there are "
-            "regional brokers, and share state follows automq.default.durability."
+            "If unset, internal topics on zonal brokers are copied. Offsets and transaction state are regional while "
+            "there are regional brokers, and share state follows automq.default.durability."
         ),
     )
     producer_id_expiration_ms: int = integer(
