@@ -220,15 +220,18 @@ class ClusterActions:
     async def _save_copy(self, node_id: NodeId) -> None:
         """Have a dead broker's follower take over, also without a majority, and wait a while until it has.
 
-        Raises SavingCopy if that takes longer.
+        Raises SavingCopy if that takes longer, or if the follower stops serving meanwhile. The caller then decides again.
         """
+        if (follower := copies.follower_of(self._metadata.state, self._node(node_id))) is None:
+            return
         if (grant := copies.grant_for(self._metadata.state, self._node(node_id))) is not None:
             await self._metadata.submit(grant)
         deadline = self._clock.monotonic() + _SAVE_COPY_S
         while (node := self._node(node_id)).status is not NodeStatus.ACTIVE:
-            if (follower := copies.follower_of(self._metadata.state, node)) is None:
+            pairing = copies.pairing_of(self._metadata.state, node)
+            if pairing is None or not pairing.follower_epoch:
                 return
-            if self._clock.monotonic() >= deadline:
+            if self._clock.monotonic() >= deadline or copies.follower_of(self._metadata.state, node) is None:
                 raise SavingCopy(
                     f"broker {follower.node_id} is still saving its copy of broker {node_id}'s records", 1.0
                 )

@@ -294,6 +294,23 @@ def test_wal_loss_waits_for_the_follower_and_does_not_list_what_it_saves(
     assert ("orders-" in ended.out, "bills-" in ended.out + ended.err) == (True, False)
 
 
+def test_wal_loss_stops_if_the_follower_is_fenced_before_it_has_saved_its_copy(
+    shell: Shell, world: MetaWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world.state.replay(features.of_new_cluster())
+    stream_id = world.topic("bills", replication_factor=3, owners=(2,)).partitions[0].stream_id
+    world.open(stream_id)
+    follower = world.epochs[1]
+    world.do(SetFollower(node_id=2, broker_epoch=world.epochs[2], number=1, follower_id=1, follower_epoch=follower))
+    shell.cluster("fence", "2")
+    fence = FenceNode(node_id=1, broker_epoch=follower)
+    monkeypatch.setattr(cluster_actions, "_SAVE_COPY_S", 0)
+    monkeypatch.setattr(wal_loss, "time", SimpleNamespace(monotonic=lambda: 0, sleep=lambda _: world.do(fence)))
+    ended = shell.cluster("accept-wal-loss", "2", "--yes")
+    assert (ended.code, "is now FENCED, so this WAL was not given up" in ended.err) == (REFUSED, True)
+    assert world.state.streams[stream_id].is_open
+
+
 def test_a_zone_is_given_up_after_one_list_one_warning_and_one_question(
     shell: Shell, world: MetaWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:

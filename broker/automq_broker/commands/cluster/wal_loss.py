@@ -76,10 +76,11 @@ def accept_wal_loss(
     echo(_WARNING, err=True)
     if not yes:
         confirm(f"Discard the records that exist only in {'this WAL' if len(chosen) == 1 else 'these WALs'}?")
+    followers = {each.owner: each.follower for each in at_stake if each.follower is not None}
     accepted: list[admin.WalLossAccepted] = []
     try:
         for broker in chosen:
-            accepted.append(_accept(client, broker))
+            accepted.append(_accept(client, broker, followers.get(broker.node_id)))
     finally:
         # A later refusal does not undo the earlier brokers' losses, and a repeated command no longer lists them.
         if accepted:
@@ -175,7 +176,21 @@ def _losses(partitions: Iterable[tuple[int | None, admin.Partition | admin.LostB
     return table(("Partition", "Lost from offset", "Broker"), rows) if rows else "No partition depends on it."
 
 
-def _accept(client: AdminClient, broker: admin.Broker) -> admin.WalLossAccepted:
+def _check_follower_serves(client: AdminClient, follower_id: int, leader_id: int) -> None:
+    """Raise Refused if the follower no longer serves.
+
+    SAFETY: the controller does not wait for a fenced follower, which may be dead. But the user agreed to a list without
+    its partitions, and it may return with its copy.
+    """
+    follower = broker_with_id(_brokers(client, None), follower_id)
+    if follower.status is not admin.BrokerStatus.ACTIVE:
+        raise Refused(
+            f"broker {follower_id}, which has the copy of broker {leader_id}'s records, is now {follower.status}, so this "
+            "WAL was not given up. Wait for it to return, or repeat the command to see what is lost without it"
+        )
+
+
+def _accept(client: AdminClient, broker: admin.Broker, follower_id: int | None) -> admin.WalLossAccepted:
     question = admin.AcceptWalLossRequest(
         node_id=broker.node_id,
         broker_epoch=broker.broker_epoch,
@@ -184,6 +199,8 @@ def _accept(client: AdminClient, broker: admin.Broker) -> admin.WalLossAccepted:
     )
     slow_client, ends_at = client.with_timeout(_REQUEST_S), time.monotonic() + _SAVING_S
     while True:
+        if follower_id is not None:
+            _check_follower_serves(client, follower_id, broker.node_id)
         try:
             return slow_client.send_request(admin.ACCEPT_WAL_LOSS, admin.WalLossAccepted, question)
         except ErrorResponse as refusal:
