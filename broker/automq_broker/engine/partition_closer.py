@@ -143,6 +143,10 @@ class PartitionCloser:
             closed = await self._close_wave(wave, self._can_go)
             if closed:
                 log.info("partitions handed over", extra={"count": len(closed)})
+            elif any(map(_waits_for_follower, wave)):
+                # Such a partition was skipped because it lacks its producer state. The wave had nothing to upload, and so
+                # has not waited for anything.
+                await asyncio.sleep(_FOLLOWER_WAIT_S)
 
     def _can_go(self, partition: Partition) -> bool:
         """Whether the partition must still move, and can be closed now."""

@@ -92,6 +92,27 @@ async def test_a_topic_begins_and_stops_being_copied_without_losing_a_record(wor
     assert await world.values("t") == [b"0", b"1", b"2"]
 
 
+@scenario()
+async def test_a_partition_without_producer_state_is_reopened_while_its_only_batch_waits_for_the_follower(world):
+    async def make(durability):
+        upserts = {"automq.durability": durability}
+        await world.submit(SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", upserts=upserts))
+
+    await world.topic("t", 1, factor=1)
+    leader = world.brokers[1]
+    await leader.produce("t", batch(b"a", 0))
+    await make("regional")
+    await asyncio.sleep(1)
+    assert not leader.engine.partition("t", 0).log.producers.is_complete
+    world.cut_off(leader, world.follower(1))
+    waiting = leader.produce("t", batch(b"b"))
+    await make("zonal")
+    assert await seconds(waiting) < 2.5
+    await asyncio.sleep(1)
+    assert not world.stream("t").is_copied
+    assert await world.values("t") == [b"a", b"b"]
+
+
 @scenario("aabb")
 async def test_a_leader_leaves_the_other_zone_only_when_it_is_fenced_and_returns_to_it(world):
     await world.topic("t", 1)
