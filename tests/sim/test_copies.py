@@ -18,13 +18,13 @@ def counts_of(seeds, workload, brokers=3):
     return sum((Counter(outcome.counts) for outcome in outcomes), Counter())
 
 
-@pytest.mark.parametrize("seeds", [(28,), pytest.param(range(29, 73), marks=skip_in_ci)], ids=str)
+@pytest.mark.parametrize("seeds", [(6,), pytest.param(range(7, 52), marks=skip_in_ci)], ids=str)
 def test_copied_partitions_survive_a_destroyed_volume(seeds):
     counts = counts_of(seeds, "copies")
     assert all(counts[each] for each in ("volumes destroyed", "partitions saved", "spill files", "strict acks")), counts
 
 
-@pytest.mark.parametrize("seeds", [(1,), pytest.param(range(2, 13), marks=skip_in_ci)], ids=str)
+@pytest.mark.parametrize("seeds", [(1,), pytest.param(range(2, 16), marks=skip_in_ci)], ids=str)
 def test_transactions_over_copied_and_zonal_topics_stay_atomic(seeds):
     assert counts_of(seeds, "copies transactions")["partitions saved"]
 
@@ -32,4 +32,4 @@ def test_transactions_over_copied_and_zonal_topics_stay_atomic(seeds):
 @skip_in_ci
 @pytest.mark.parametrize(("workload", "brokers"), [("copies groups", 3), ("copies", 5)])
 def test_groups_and_larger_clusters_survive_every_scenario(workload, brokers):
-    assert counts_of(range(1, 12), workload, brokers)["partitions saved"]
+    assert counts_of(range(1, 16), workload, brokers)["partitions saved"]

@@ -413,7 +413,7 @@ MUTANTS = {
     ),
     "a takeover with the objects of before the leader's last batches": _with_copies(
         _LOST,
-        2,
+        32,
         Edit("engine/lifecycle/copy_takeover.py", "elif not is_silent and attempt is not None:", "elif False:"),
         Edit("engine/lifecycle/copy_takeover.py", "if copy.end == end and (await", "if (await"),
     ),
@@ -421,18 +421,18 @@ MUTANTS = {
         _LOST, 4, Edit("engine/copies/leader.py", "floors=self._backlog.set_floors(),", "floors={},")
     ),
     "an old follower that is dropped before the commit": _with_copies(
-        _LOST, 16, Edit("engine/copies/leader.py", _AWAITED, "self._links[-1].confirmed")
+        _LOST, 65, Edit("engine/copies/leader.py", _AWAITED, "self._links[-1].confirmed")
     ),
     "a new follower that is awaited only after the commit": _with_copies(
-        _LOST, 4, Edit("engine/copies/leader.py", _AWAITED, "self._committed.confirmed")
+        _LOST, 20, Edit("engine/copies/leader.py", _AWAITED, "self._committed.confirmed")
     ),
     "a SetFollower with a lower number": _with_copies(
         _LOST,
-        16,
+        65,
         Edit("metadata/control/copies.py", "if current is not None and current.number > command.number:", "if False:"),
     ),
     "a takeover by a replaced follower": _with_copies(
-        _LOST, 20, Edit("metadata/control/copies.py", " or replace(pairing, is_granted=False) != named:", ":")
+        _LOST, 24, Edit("metadata/control/copies.py", " or replace(pairing, is_granted=False) != named:", ":")
     ),
     "a takeover of zonal streams": _with_copies(
         _LOST,
@@ -488,7 +488,7 @@ MUTANTS = {
     ),
     "a rollback check of taken streams after ConfirmWal": _with_copies(
         ("law 4",),
-        12,
+        16,
         Edit(
             "engine/wal/rollback_check.py",
             _EXEMPTION,
@@ -498,7 +498,7 @@ MUTANTS = {
     ),
     "a taken stream that returns before the trim": _with_copies(
         ("law 4", "I5", *_LOST),
-        1,
+        41,
         Edit("engine/lifecycle/taken_streams.py", "while engine.wal_trimmer.trim_lsn < recovered_end:", "while False:"),
     ),
     "a takeover after ConfirmWal": _with_copies(
@@ -510,12 +510,56 @@ MUTANTS = {
             "pairing = PAIRINGS.get(state, command.leader_id)",
         ),
     ),
+    "a hold of taken streams that is decided before ConfirmWal": _with_copies(
+        ("law 4", "I5", *_LOST),
+        42,
+        Edit(
+            "engine/lifecycle/startup.py",
+            "    # ORDER: until this commit,",
+            "    taken = release_taken_streams.__globals__['TAKEN_STREAMS'].get(metadata.state, identity.node_id)\n"
+            "    vars(start)[broker_epoch] = taken is not None\n    # ORDER: until this commit,",
+        ),
+        Edit(
+            "engine/lifecycle/startup.py",
+            "release_taken_streams(engine, engine.appender.durable_lsn)",
+            "release_taken_streams(engine, engine.appender.durable_lsn * vars(start)[engine.broker_epoch])",
+        ),
+    ),
+    "a takeover at any leader epoch": _with_copies(
+        _LOST,
+        43,
+        Edit(
+            "metadata/control/copies.py",
+            "if not (stream.is_copied and is_leaders and stream.epoch == command.epochs.get(stream_id)):",
+            "if not is_leaders:",
+        ),
+    ),
+    "a restarted follower that takes its missing copy for an empty one": _with_copies(
+        _LOST,
+        14,
+        Edit(
+            "engine/lifecycle/copy_takeover.py",
+            "                if not watches:\n",
+            "                state = self._engine.metadata.state\n"
+            "                for leader in copies.leaders_of(state, self._engine.node_id):\n"
+            "                    pairing = copies.pairing_of(state, leader)\n"
+            "                    lost = CopyId(leader.node_id, pairing.broker_epoch, pairing.number)\n"
+            "                    store.copies.setdefault(lost, Copy(lost, 0, ()))\n"
+            "                    store.has_copies.set()\n"
+            "                if not watches:\n",
+        ),
+        Edit(
+            "metadata/control/copies.py",
+            "follower_epoch=command.broker_epoch,",
+            "follower_epoch=pairing and pairing.follower_epoch,",
+        ),
+    ),
     "a strict topic that continues with one copy": _with_copies(
         ("S5",), 8, Edit("engine/copies/leader.py", "        return is_regional or (", "        return False and (")
     ),
     "a volume that is given up before the follower's takeover": _with_copies(
         ("S3",),
-        11,
+        15,
         Edit(
             "metadata/control/nodes.py",
             '        raise Retry(f"broker {follower.node_id} is still',

@@ -13,15 +13,17 @@ from typing import Any
 from unittest.mock import patch
 from uuid import UUID
 
+from automq_broker.contract.durability import TOPIC_CONFIG
 from automq_broker.engine.copies import leader as copy_leader
-from automq_broker.metadata.commands import AcceptWalLoss, Command, CommitObject, TakeOverNode
+from automq_broker.metadata.commands import AcceptWalLoss, Command, CommitObject, ConfirmWal, SetConfigs, TakeOverNode
 from automq_broker.metadata.copies import CloseFromCopy, SetFollower
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
-from automq_broker.metadata.keyspaces import TAKEN_STREAMS
+from automq_broker.metadata.keyspaces import TAKEN_STREAMS, TakenStreams
 from automq_broker.metadata.records import NodeRegistered, NodeTakenOver, Record, WalConfirmed
+from automq_broker.metadata.rows import ResourceType
 from automq_operator.loop import StepFailedError
 
-from sim.checks.history import Violation
+from sim.checks.history import Key, Violation
 from sim.cluster import lasting
 from sim.cluster.machine import Machine
 from sim.cluster.member import Member
@@ -51,6 +53,11 @@ class Scenarios:
         """The machines whose brokers must not be restarted yet."""
         self._until_loss = ExitStack()
         """The delays of a leader's commands that last until it loses power."""
+        self._until_takeover = ExitStack()
+        """The delays of a leader's commands that last until a delayed takeover has arrived."""
+        self._quiet = ExitStack()
+        """The pause of the clients, if there is one."""
+        self._is_quiet = False
         self._all: dict[str, Scenario] = {
             "a loss": partial(self._lose, None),
             "a leader that is cut off": self._cut_off,
@@ -63,6 +70,10 @@ class Scenarios:
             "a leader without a follower": self._alone,
             "a takeover by a former follower": partial(self._late_takeover, self._pairs_again),
             "a return after a takeover": self._lose_for_a_while,
+            "a return of partitions that nobody wrote meanwhile": partial(self._while_quiet, self._lose_for_a_while),
+            "a takeover just before ConfirmWal": partial(self._while_quiet, partial(self._late_takeover, self._scans)),
+            "a takeover of partitions that have become zonal": self._take_reopened,
+            "a loss and a restart of the follower": self._lose_with_follower,
         }
 
     async def play_first(self) -> None:
@@ -84,6 +95,7 @@ class Scenarios:
             world.operator.is_running.clear()
             await self._all[name](leader)
         self._note("the scenario is over")
+        self._quiet.close()
         self._down = ()
         self._witness.expect_takeovers(())
         world.operator.is_running.set()
@@ -143,6 +155,35 @@ class Scenarios:
         leader.repair()
         await self._return(leader)
 
+    async def _lose_with_follower(self, leader: Machine) -> None:
+        """Lose a machine, and restart its follower, which then has no copy. The partitions must wait for the volume."""
+        follower = self._world.machine(self._follower(leader).node_id)
+        self._power_off([leader])
+        follower.kill()
+        await self._grant(leader, [leader])
+        await self._soon(lambda: False, 8.0)
+        self._world.network.cut.clear()
+        leader.repair()
+
+    async def _while_quiet(self, scenario: Scenario, leader: Machine) -> None:
+        """Pause the clients while the disk is ahead of the copy. No later leader then writes past the disk's batches."""
+        pair = leader.place, self._world.machine(self._follower(leader).node_id).place
+        self._world.network.cut.add(pair)
+        await self._sleep(0.5, 0.8)
+        self._pause_clients()
+        await scenario(leader)
+
+    async def _take_reopened(self, leader: Machine) -> None:
+        """Delay a takeover without objects, which still fits the streams' ends after they were closed and opened again."""
+        witness = self._witness
+        self._pause_clients()
+        await self._soon(
+            lambda: all(
+                each.committed_end >= witness.seen_end(each.stream_id) for each in witness.copied(leader.node_id)
+            )
+        )
+        await self._late_takeover(self._becomes_zonal, leader)
+
     async def _cut_off(self, leader: Machine) -> None:
         """Cut a broker or its zone off. It keeps its disk, the bucket and some clients."""
         world, side = self._world, self._side_of(leader)
@@ -179,11 +220,13 @@ class Scenarios:
                 await meanwhile(leader)
         for command in held[:1]:
             self._note(f"the takeover arrives: {'accepted' if await self._submit(command, [leader]) else 'refused'}")
+        taken = TAKEN_STREAMS.get(world.truth.state, leader.node_id)  # a restarted broker soon clears them
+        self._until_takeover.close()
         thaw(process)
         await self._sleep(0.5, 1.5)
         world.network.cut.clear()
         world.given_up.remove(process)
-        await self._return(leader)
+        await self._return(leader, taken)
 
     async def _fail_follower(self, leader: Machine) -> None:
         """Let the follower fail, and deliver the old SetFollower again after the leader has chosen another."""
@@ -280,7 +323,7 @@ class Scenarios:
     async def _diverge(self, leader: Machine) -> None:
         """Perhaps give the disk batches that the copy lacks, or the copy batches that the disk lacks."""
         follower, how = self._witness.follower(leader.node_id), self._rng.choice(("", "disk", "disk", "copy"))
-        if follower is None or not how:
+        if follower is None or not how or self._is_quiet:
             return
         self._note(f"the {how} of node {leader.node_id} gets ahead")
         pair = leader.place, self._world.machine(follower.node_id).place
@@ -310,6 +353,38 @@ class Scenarios:
             await self._soon(lambda: (now := self._witness.pairing(leader.node_id)) and now.number > old.number, 6.0)
             await self._sleep(0.5, 1.5)
             await self._grant(leader, [leader])
+
+    async def _becomes_zonal(self, leader: Machine) -> None:
+        """Let the leader return, reopen a topic as zonal and write to it with the old pairing, and then lose its epoch."""
+        state, process = self._world.truth.state, leader.process
+        topics = {state.stored_topics[each.topic_id].name: each for each in self._witness.copied(leader.node_id)}
+        if process is None or not (names := sorted(topics.keys() - INTERNAL_TOPICS)):
+            return
+        self._until_takeover.enter_context(_delaying(process, SetFollower))
+        self._thaw_all()
+        change = partial(SetConfigs, resource_type=ResourceType.TOPIC, resource_name=names[0])
+        await self._submit(change(upserts={TOPIC_CONFIG: "zonal"}), ())
+
+        def is_reopened() -> bool:
+            stream = self._world.truth.state.streams.get(topics[names[0]].stream_id)
+            return stream is not None and stream.is_open and not stream.is_copied
+
+        if await self._soon(is_reopened, 6.0):
+            self._note(f"{names[0]} is open as a zonal topic")
+        self._until_takeover.enter_context(_delaying(process, CommitObject))
+        self._quiet.close()
+        await self._sleep(1.5, 3.0)
+        await self._grant(leader, [leader])
+        await self._submit(change(upserts={}, deletes=(TOPIC_CONFIG,)), [leader])
+
+    async def _scans(self, leader: Machine) -> None:
+        """Restart the broker, and let it read its WAL but not confirm it."""
+        old = leader.process
+        leader.kill()
+        self._down = ()
+        if await self._soon(lambda: leader.process is not old and hasattr(leader.process, "control"), _STEP_S, 0.001):
+            confirmations = self._until_takeover.enter_context(_delaying(leader.process, ConfirmWal))
+            await self._soon(lambda: confirmations)
 
     async def _recovers(self, leader: Machine) -> None:
         """Let the broker or the operator's adopter recover the WAL, up to a random commit."""
@@ -380,12 +455,13 @@ class Scenarios:
             for each in state.open_streams_of(machine.node_id)
         )
 
-    async def _return(self, machine: Machine) -> None:
+    async def _return(self, machine: Machine, taken: TakenStreams | None = None) -> None:
         """Bring a broker back, perhaps with a crash during its start. Give it the taken streams, and let it crash."""
         world, state = self._world, self._world.truth.state
         self._down = ()
         self._witness.expect_takeovers(())
-        if (taken := TAKEN_STREAMS.get(state, machine.node_id)) is None or world.operator.is_running.is_set():
+        taken = TAKEN_STREAMS.get(state, machine.node_id) or taken
+        if taken is None or world.operator.is_running.is_set():
             return
 
         def has_confirmed() -> bool:
@@ -396,13 +472,20 @@ class Scenarios:
             machine.kill()
         if not await self._soon(lambda: has_confirmed() and machine.node_id in targets(state), _STEP_S, 0.02):
             return
+        if (
+            self._is_quiet and machine.process is not None
+        ):  # without uploads, the trim point stays before the old batches
+            self._until_loss.enter_context(_delaying(machine.process, CommitObject))
         await order_move(world, [each for each in taken.stream_ids if each in state.streams], machine.node_id)
         if await self._soon(lambda: any(taken.has(each.stream_id) for each in state.open_streams_of(machine.node_id))):
+            if self._is_quiet and self._rng.random() < 0.5:  # retries would often repeat the old batches exactly
+                self._quiet.close()
             await self._sleep(0.2, 1.5)
             self._note(f"node {machine.node_id} is killed after it has led taken streams again")
             self._witness.counts["returns"] += 1
             machine.kill()
             await self._soon(lambda: lasting.is_whole(world))
+        self._until_loss.close()
 
     # --- steps
 
@@ -422,6 +505,19 @@ class Scenarios:
             machine.lose()
         self._until_loss.close()
         self._witness.expect_takeovers([each.node_id for each in machines])
+
+    def _pause_clients(self) -> None:
+        """Let no client find a leader until `_quiet` is closed."""
+        self._note("the clients pause")
+        find_leader, is_over = self._world.leader, asyncio.Event()
+
+        async def find_later(key: Key) -> Member:
+            await is_over.wait()
+            return await find_leader(key)
+
+        self._quiet.enter_context(patch.object(self._world, "leader", find_later))
+        self._quiet.callback(is_over.set)
+        self._quiet.enter_context(patch.object(self, "_is_quiet", True))
 
     def _thaw_all(self) -> None:
         for process in list(self._world.processes()):
