@@ -23,7 +23,7 @@ from automq_broker.commands.topic.confirmation import confirm
 from automq_broker.commands.topic.durability import durability_of
 from automq_broker.contract import durability_report
 from automq_broker.contract.admin import TopicDurability
-from automq_broker.contract.durability import TOPIC_CONFIG
+from automq_broker.contract.durability import MIN_INSYNC_CONFIG, TOPIC_CONFIG
 from automq_broker.contract.terminal import shell_command
 from automq_broker.contract.trash import HOLD_CONFIG, PROTECTION_CONFIG
 from automq_broker.contract.trash_resource import HOLD_MEANING
@@ -354,13 +354,11 @@ def _why_not_deleted(cluster: Cluster, admin: Any, name: str, error: Any) -> str
 
 def _why_not_settled(found: _Configs, sets: Mapping[str, str], deletes: Iterable[str]) -> str:
     """Return why the described topic does not have the durability that it was given yet, or ""."""
-    own, is_default = found.get(TOPIC_CONFIG, (None, True))
-    if TOPIC_CONFIG in sets:
-        is_stale = is_default or own != sets[TOPIC_CONFIG].strip()
-    else:
-        is_stale = TOPIC_CONFIG in deletes and not is_default
-    if is_stale:
-        return "the broker that responds has not seen the change"
+    for name in (TOPIC_CONFIG, MIN_INSYNC_CONFIG):
+        own, is_default = found.get(name, (None, True))
+        is_stale = (is_default or own != sets[name].strip()) if name in sets else (name in deletes and not is_default)
+        if is_stale:
+            return "the broker that responds has not seen the change"
     durability = durability_report.from_entries(_values(found))
     if durability is None or durability_report.is_settled(durability):
         return ""

@@ -296,7 +296,10 @@ def forget(state: StateTables, command: ForgetNode) -> Decision[None]:
             ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker ID {command.node_id} is not currently registered"
         )
     if node.status is not NodeStatus.STOPPED:
-        raise Refused(f"node {node.node_id} is {node.status.name}: only one that has STOPPED can be forgotten")
+        raise Refused(
+            f"node {node.node_id} is {node.status.name}: only one that has STOPPED can be forgotten. Stop it. If it is "
+            f"dead, take its WAL over, or give that up with `automq cluster accept-wal-loss {node.node_id}`"
+        )
     if left := state.open_streams_of(node.node_id):
         raise Refused(f"node {node.node_id} still has open streams: {describe(state, left)}")
     if count := state.partition_counts.get(node.node_id, 0):

@@ -235,8 +235,7 @@ class TopicSettings(Group):
         update=_CLUSTER,
         meaning=(
             "With 2 or more, and at least three brokers, a write with acks=all to a copied topic gets "
-            "NOT_ENOUGH_REPLICAS instead of a single copy. Set at run time for the whole cluster, it also makes topics "
-            "with a replication factor of 1 copied. A value in a broker's file does not."
+            "NOT_ENOUGH_REPLICAS instead of a single copy. Topics with a replication factor of 1 are then copied too."
         ),
         why="The default is the same as in Kafka.",
     )
