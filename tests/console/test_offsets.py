@@ -9,6 +9,7 @@ import pytest
 from aiokafka.partitioner import DefaultPartitioner
 from automq_broker.console.calls import KAFKA_CALLS
 from automq_broker.console.kafka.client import Client
+from automq_broker.kafka_client.connection import Connection
 from automq_broker.kafka_client.properties import ClusterEndpoint
 from automq_broker.kernel.errors import ClientFault, Refused, Retry
 from automq_broker.wire.apis.k21_delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
@@ -153,6 +154,20 @@ def test_a_group_that_has_just_moved_is_not_said_to_be_absent(world: World) -> N
     with pytest.raises(ClientFault) as raised:
         ask(world, "group", moved, group="elsewhere")
     assert raised.value.code == ErrorCode.NOT_COORDINATOR
+
+
+def test_a_bootstrap_address_is_tried_again_if_it_leads_to_a_dead_broker(
+    world: World, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_dead, connect = iter([True, True]), Connection.open
+
+    async def through_a_service(*arguments: Any) -> Connection:
+        if next(is_dead, False):
+            await asyncio.Event().wait()
+        return await connect(*arguments)
+
+    monkeypatch.setattr(Connection, "open", through_a_service)
+    assert ask(world, "topic-groups", topic=topic)["notes"] == []
 
 
 def test_a_key_goes_to_the_partition_that_other_clients_choose(world: World) -> None:

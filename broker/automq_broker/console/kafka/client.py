@@ -19,6 +19,7 @@ from automq_broker.wire.schema import Message
 TIMEOUT_MS: Final = 10_000
 """Value of the timeout field in requests that have one."""
 _TIMEOUT_S: Final = 12.0
+_SHORT_ATTEMPTS, _SHORT_ATTEMPT_S = 6, 1.5
 _VERSIONS: Final = {
     "Produce": 9, "Fetch": 12, "ListOffsets": 6, "Metadata": 10, "OffsetCommit": 8, "OffsetFetch": 8, "FindCoordinator": 3,
     "DescribeGroups": 5, "ListGroups": 5, "SaslHandshake": 1, "CreateTopics": 5, "DeleteTopics": 5, "DescribeConfigs": 4,
@@ -114,13 +115,23 @@ class Client:
                 idle.connection.close()
 
     async def _reachable(self) -> Address:
-        for address in self._bootstrap[:-1]:
+        """Return a bootstrap address that has accepted a connection, or the one for a last and longer attempt.
+
+        A silent address is tried again, because a Service or a load balancer may have chosen a dead broker.
+        """
+        silent = failed = 0
+        while silent < _SHORT_ATTEMPTS:
+            address = self._bootstrap[0]
             try:
-                async with asyncio.timeout(_TIMEOUT_S / 3):
+                async with asyncio.timeout(_SHORT_ATTEMPT_S):
                     self._keep(address, *await self._take(address))
                 return address
+            except TimeoutError:
+                silent += 1
             except (OSError, EOFError):
-                self._bootstrap.sort(key=address.__eq__)
+                if (failed := failed + 1) == len(self._bootstrap):
+                    raise
+            self._bootstrap.sort(key=address.__eq__)
         return self._bootstrap[0]
 
     async def _take(self, address: Address) -> tuple[Connection, float]:
