@@ -4,7 +4,7 @@ from automq_broker.contract.durability import TOPIC_CONFIG
 from automq_broker.metadata.copies import SetFollower
 from automq_operator.entities.reconciler import IDLE_S
 from fakes.kubernetes.admission import admit
-from unit_operator.entities.support import Topics
+from unit_operator.entities.support import Topics, as_new_cluster
 
 REGIONAL = {TOPIC_CONFIG: "regional"}
 
@@ -41,6 +41,7 @@ def test_a_regional_topic_is_ready_once_no_partition_is_open_on_a_disk():
 def test_a_replicated_topic_shows_its_copies_and_where_they_are():
     topics = Topics()
     meta = topics.meta
+    as_new_cluster(meta)
     for node_id, zone in enumerate("abc"):
         meta.start(node_id, rack=zone)
     topics.apply("payments", partitions=1, config={"min.insync.replicas": 2})
