@@ -503,7 +503,7 @@ MUTANTS = {
     ),
     "a takeover after ConfirmWal": _with_copies(
         ("S7",),
-        7,
+        22,
         Edit(
             "metadata/control/copies.py",
             "pairing = None if leader is None else copies.pairing_of(state, leader)",

@@ -39,7 +39,8 @@ class Racks:
 
     async def start(self) -> None:
         await self._start_node(LEADER)
-        create = CreateTopic(name="t", topic_id=uuid.UUID(int=1), partitions=2, replication_factor=3)
+        zonal = {"automq.durability": "zonal"}  # these brokers cannot call a follower
+        create = CreateTopic(name="t", topic_id=uuid.UUID(int=1), partitions=2, replication_factor=3, configs=zonal)
         self.streams = [row.stream_id for row in (await self.cluster.control.submit(create)).topic.partitions]
         await self.nodes[LEADER].serves(self.streams)
         await self._start_node(REPLICA)

@@ -434,6 +434,7 @@ def test_any_broker_moves_a_group_through_its_coordinator():
     async def work(world):
         coordinator = world.node
         await world.start(2)
+        await asyncio.sleep(1)  # with a second broker, the offsets topic is reopened as a copied one
         world.group.commit("t", 0, 6)
         assert await world.groups.move("old", ["g"]) == {"g": "it has 1 member at the source"}
         assert await world.statuses() == [GroupStatus(name="g", state="followed")]

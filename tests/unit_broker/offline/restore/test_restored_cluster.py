@@ -26,6 +26,7 @@ from automq_broker.log.epochs import end_offset_for_epoch
 from automq_broker.log.transactions import Aborted
 from automq_broker.metadata import json_rows, keyspaces, links, restored
 from automq_broker.metadata.commands import SetConfigs
+from automq_broker.metadata.durability import Policy
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.links import Link, LinkedTopic, TopicState
 from automq_broker.metadata.records import ConfigsChanged
@@ -217,9 +218,25 @@ def test_a_selected_topic_leaves_its_link():
     in_restored_cluster(scenario, linked_backup(), topics=("orders",))
 
 
+def test_a_regional_topic_is_restored_to_zonal_brokers_that_make_copies():
+    source = backup(topic_config("orders", durability.TOPIC_CONFIG, "regional"))
+
+    async def scenario():
+        world = ClusterWorld()
+        assert (await restoring(source, world.store)).has_copies
+        members = [await world.joined(node_id) for node_id in (5, 6)]
+        await asyncio.sleep(15)
+        state = members[0].node.state
+        assert Policy(state).is_copied(state.topic("orders").partitions[0].owner, "orders")
+        assert restore_holds.restored_from(state).partitions_unplaced == 0
+
+    run_virtual(scenario())
+
+
 def test_partitions_are_spread_over_new_brokers_and_regional_ones_wait_for_a_regional_broker():
     regional = topic_config("orders", durability.TOPIC_CONFIG, "regional")
-    source = backup(regional)
+    without_copies = keyspaces.FEATURE_LEVELS.record({durability.FEATURE: 1})
+    source = backup(regional, without_copies)
 
     async def scenario():
         world = ClusterWorld()
