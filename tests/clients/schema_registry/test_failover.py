@@ -9,6 +9,7 @@ from clients.confluent import create_topic, read_partition
 from clients.schema_registry.rest_support import Rest, enable_registry, record
 from clients.schema_registry.serdes import FORMATS, Job, PythonSerdes, node_serdes
 from clients.takeover_support import TOKEN, adopt, grant
+from commands.world import automq
 from confluent_kafka import Producer
 from confluent_kafka import admin as kafka
 from fakes.processes.brokers import cluster_processes
@@ -92,8 +93,19 @@ def test_every_broker_serves_the_same_registry_also_while_the_leader_stops(clust
 
 
 @pytest.mark.slow
+def test_the_follower_of_a_dead_leader_saves_the_schemas(cluster):
+    leader, second, _ = cluster.rests
+    registered = leader.register("Saved", record("Saved"))
+    cluster.brokers[0].kill()
+    wait_until(lambda: second.send("GET", f"/schemas/ids/{registered}").status == 200, 60, "the schema is served")
+    assert second.register("New", record("New")) > registered
+
+
+@pytest.mark.slow
 def test_without_a_leader_cached_schemas_are_served_and_all_else_gets_503(cluster):
     leader, second, third = cluster.rests
+    without_copy = ["--set", "automq.durability=zonal", "--wait", "30", "--bootstrap-server", cluster.bootstrap]
+    assert automq("topic", "configs", "_schemas", *without_copy).code == 0
     cached, uncached = (leader.register(name, record(name)) for name in ("Cached", "Uncached"))
     schema = second.get(f"/schemas/ids/{cached}")
     cluster.brokers[0].kill()

@@ -326,9 +326,13 @@ def configs(
     if wanted or deletes:
         _change(cluster, admin, name, wanted, deletes)
     found = _configs(cluster, admin, name)
+    durability = durability_report.from_entries(_values(found))
     if wait_s is not None:
         deadline = time.monotonic() + wait_s
-        while why := _why_not_settled(found, wanted, deletes):
+        while True:
+            durability = durability_of(cluster.with_deadline(), admin, name, _values(found), ())
+            if not (why := _why_not_settled(found, durability, wanted, deletes)):
+                break
             if time.monotonic() >= deadline:
                 raise Refused(f"topic {name} does not have its durability after {wait_s} s: {why}")
             time.sleep(_POLL_S)
@@ -338,7 +342,7 @@ def configs(
     else:
         rows = ((key, value, "default" if default else "set") for key, (value, default) in found.items())
         print_table(f"Configs of topic {name}", ("name", "value", "from"), rows)
-        _show_durability(name, durability_report.from_entries(_values(found)))
+        _show_durability(name, durability)
 
 
 def _why_not_deleted(cluster: Cluster, admin: Any, name: str, error: Any) -> str:
@@ -352,14 +356,15 @@ def _why_not_deleted(cluster: Cluster, admin: Any, name: str, error: Any) -> str
     return explain(cluster, error)
 
 
-def _why_not_settled(found: _Configs, sets: Mapping[str, str], deletes: Iterable[str]) -> str:
+def _why_not_settled(
+    found: _Configs, durability: TopicDurability | None, sets: Mapping[str, str], deletes: Iterable[str]
+) -> str:
     """Return why the described topic does not have the durability that it was given yet, or ""."""
     for name in (TOPIC_CONFIG, MIN_INSYNC_CONFIG):
         own, is_default = found.get(name, (None, True))
         is_stale = (is_default or own != sets[name].strip()) if name in sets else (name in deletes and not is_default)
         if is_stale:
             return "the broker that responds has not seen the change"
-    durability = durability_report.from_entries(_values(found))
     if durability is None or durability_report.is_settled(durability):
         return ""
     return f"{durability_report.meaning(durability)}; `automq cluster moves` shows what the moves wait for"
