@@ -32,8 +32,7 @@ def lay_control_plane() -> None:
     namespace = CONTROL_PLANE_NAMESPACE
     if exists(namespace):
         return
-    # A deleted namespace keeps its links while it has sockets that are closing, so the last run's link may still exist.
-    subprocess.run(["ip", "link", "del", MACHINE_LINK], check=False, capture_output=True)
+    _delete_old_link(MACHINE_LINK)
     ip(f"netns add {namespace}")
     ip("link set lo up", namespace=namespace)
     # Without its own MAC address, a bridge changes it when nodes come and go, and the others' ARP caches go stale.
@@ -55,6 +54,7 @@ def lay_node(node: Node) -> None:
     namespace = node.namespace
     if exists(namespace):
         return
+    _delete_old_link(node.link, "-n", CONTROL_PLANE_NAMESPACE)
     ip(f"netns add {namespace}")
     ip(f"link add {node.link} type veth peer name eth0 netns {namespace}", namespace=CONTROL_PLANE_NAMESPACE)
     ip(f"link set {node.link} master {BRIDGE} up", namespace=CONTROL_PLANE_NAMESPACE)
@@ -108,6 +108,11 @@ def remove(namespace: str) -> None:
     """Delete the namespace with its content, including the far ends of its veth pairs."""
     if exists(namespace):
         ip(f"netns del {namespace}")
+
+
+def _delete_old_link(name: str, *options: str) -> None:
+    """Delete a link if it exists. A deleted namespace keeps its links while it has sockets that are closing."""
+    subprocess.run(["ip", *options, "link", "del", name], check=False, capture_output=True)
 
 
 def _forward_packets(namespace: str) -> None:
