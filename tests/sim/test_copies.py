@@ -18,7 +18,7 @@ def counts_of(seeds, workload, brokers=3):
     return sum((Counter(outcome.counts) for outcome in outcomes), Counter())
 
 
-@pytest.mark.parametrize("seeds", [(6,), pytest.param(range(7, 52), marks=skip_in_ci)], ids=str)
+@pytest.mark.parametrize("seeds", [(3021,), pytest.param(range(3022, 3067), marks=skip_in_ci)], ids=str)
 def test_copied_partitions_survive_a_destroyed_volume(seeds):
     counts = counts_of(seeds, "copies")
     assert all(counts[each] for each in ("volumes destroyed", "partitions saved", "spill files", "strict acks")), counts
