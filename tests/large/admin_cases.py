@@ -2,12 +2,15 @@
 
 import asyncio
 import json
+from functools import partial
 from uuid import uuid4
 
 from automq_broker.contract import admin, metrics, tables
 from automq_broker.contract.admin.topic_policies import POLICIES_MAX
+from automq_broker.contract.durability import INTERNAL_CONFIG
 from automq_broker.contract.trash import RETENTION_CONFIG
 from automq_broker.metadata import commands
+from automq_broker.metadata.rows import ResourceType
 from automq_operator.broker_api import BrokerApi
 from large.cases import covers
 from large.large_broker import GROUPS, LINES_MAX, TOKEN, TOPICS, until
@@ -16,6 +19,7 @@ _OTHER = 9
 """The id of a broker that exists only in the metadata."""
 _FAILOVER_LINES_MAX = 250 * admin.PAGE_ROWS_MAX + 60 * len(TOPICS)
 """One atomic metadata command finds, closes and reassigns all partitions of a failed broker."""
+_cluster_configs = partial(commands.SetConfigs, resource_type=ResourceType.BROKER, resource_name="")
 
 
 @covers("GET /metrics")
@@ -170,6 +174,8 @@ def _start_other_broker(large, *, is_serving=True):
     volume = {"volume_uuid": uuid4(), "volume_handle": "other"}
 
     async def start():
+        # It cannot be a follower, and the coordinators' partitions would be reopened for one.
+        await metadata.submit(_cluster_configs(upserts={INTERNAL_CONFIG: "zonal"}))
         registered = await metadata.submit(
             commands.RegisterNode(node_id=_OTHER, incarnation=uuid4(), wal_epoch_found=0, **volume)
         )
@@ -192,3 +198,4 @@ def _remove_other_broker(large):
     until(lambda: not large.call(admin.CLUSTER).partitions_moving)
     large.root.ok("DeleteTopics", topics=[{"name": "other"}], timeout_ms=60_000)
     large.call(admin.FORGET, node_id=_OTHER)
+    large.on_loop(partial(large.pages._running.engine.metadata.submit, _cluster_configs(deletes=(INTERNAL_CONFIG,))))
