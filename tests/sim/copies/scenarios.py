@@ -70,7 +70,7 @@ class Scenarios:
             "a leader without a follower": self._alone,
             "a takeover by a former follower": partial(self._late_takeover, self._pairs_again),
             "a return after a takeover": self._lose_for_a_while,
-            "a return of partitions that nobody wrote meanwhile": partial(self._while_quiet, self._lose_for_a_while),
+            "a return of partitions that no producer wrote": partial(self._while_quiet, self._lose_for_a_while),
             "a takeover just before ConfirmWal": partial(self._while_quiet, partial(self._late_takeover, self._scans)),
             "a takeover of partitions that have become zonal": self._take_reopened,
             "a loss and a restart of the follower": self._lose_with_follower,
