@@ -15,7 +15,7 @@ import itertools
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from unittest import mock
 from urllib.parse import parse_qs, urlsplit
 
@@ -54,6 +54,9 @@ FIGURES = {
 _WAL_BYTES = 256 << 20
 WAL = {"s3.wal.capacity": str(_WAL_BYTES)}
 """The setting that `write_wal_laps` expects."""
+
+_COPIED_LOAD = replace(LOAD, megabytes_per_s=2)
+"""At 5 MB/s, Kafka and the proxies between the zones saturate two CPUs, which hides the CPU time that Kafka would use."""
 
 _BROKERS = 3
 _WINDOW_S, _COPIED_WINDOW_S = 20.0, 10.0
@@ -97,7 +100,7 @@ def three_brokers(bench: Bench) -> list[Row]:
         clusters = {"ours": stack.enter_context(_our_cluster(bench))}
         if bench.has_kafka:
             clusters["kafka"] = stack.enter_context(_kafka_cluster(bench))
-        rounds, note = _compare(bench, clusters, _WINDOW_S)
+        rounds, note = _compare(bench, clusters, LOAD, _WINDOW_S)
     return [
         _read_row("three brokers", rounds, note),
         ratio_row(FIGURES["ack_p50"], "ms", rounds, "ack_p50", Demand(must=2.0, aim=1.0, is_least=False)),
@@ -110,7 +113,7 @@ def three_brokers(bench: Bench) -> list[Row]:
 
 
 def three_brokers_copied(bench: Bench) -> list[Row]:
-    """The same load on a topic with a factor of 3, in three zones."""
+    """The same clients at 2 MB/s on a topic with a factor of 3, in three zones."""
     with cloud_disk.latency(bench.directory), ExitStack() as stack:
         zones = stack.enter_context(three_zones(bench, _SETTINGS))
         write_wal_laps(bench, zones.cluster)
@@ -118,7 +121,7 @@ def three_brokers_copied(bench: Bench) -> list[Row]:
         clusters = {"ours": _Cluster(brokers=lanes, replicas=_BROKERS, bucket_port=zones.bucket_port)}
         if bench.has_kafka:
             clusters["kafka"] = stack.enter_context(_kafka_cluster(bench, is_in_zones=True))
-        rounds, note = _compare(bench, clusters, _COPIED_WINDOW_S)
+        rounds, note = _compare(bench, clusters, _COPIED_LOAD, _COPIED_WINDOW_S)
     title, as_good = "three brokers, copied", Demand(aim=1.0, is_least=False)
     cpu = Demand(must=0.8, aim=0.5, is_least=False)
     return [
@@ -153,14 +156,14 @@ def _read_row(title: str, rounds: Rounds, note: str) -> Row:
     return figure_row(figure, "%", rounds, "read_percent", Demand(must=99), note, busy_note(rounds))
 
 
-def _compare(bench: Bench, clusters: Mapping[str, _Cluster], window_s: float) -> tuple[Rounds, str]:
+def _compare(bench: Bench, clusters: Mapping[str, _Cluster], load: Load, window_s: float) -> tuple[Rounds, str]:
     """Warm the JVMs up and measure the clusters in turns. Return the rounds, and a note on the warm-up."""
     *_, last = clusters.values()
     jvms = [bench.java_clients().pid, *(broker.process.pid for broker in last.brokers)]
-    note = warm_up(bench, jvms, lambda: _measure(bench, last), limit_s=150)
-    _measure(bench, clusters["ours"], window_s=1)
+    note = warm_up(bench, jvms, lambda: _measure(bench, last, load), limit_s=150)
+    _measure(bench, clusters["ours"], load, window_s=1)
     lanes = [cluster.brokers[0] for cluster in clusters.values()]
-    return interleave(bench, lanes, lambda lane: _measure(bench, clusters[lane.name], window_s)), note
+    return interleave(bench, lanes, lambda lane: _measure(bench, clusters[lane.name], load, window_s)), note
 
 
 @contextmanager
@@ -195,7 +198,7 @@ def _kafka_cluster(bench: Bench, *, is_in_zones: bool = False) -> Iterator[_Clus
         yield _Cluster(brokers=[Lane(name="kafka", server=peer) for peer in peers], replicas=_BROKERS)
 
 
-def _measure(bench: Bench, cluster: _Cluster, window_s: float = _WINDOW_S) -> Figures:
+def _measure(bench: Bench, cluster: _Cluster, load: Load, window_s: float = _WINDOW_S) -> Figures:
     cpu_s: list[float] = []
     sent: list[dict[Socket, int]] = []
     busy, busy_percent = machine.Busy(), 0.0
@@ -207,10 +210,10 @@ def _measure(bench: Bench, cluster: _Cluster, window_s: float = _WINDOW_S) -> Fi
         sent.append(cluster.sent_to_clients_and_brokers())
 
     topic = f"spread-{next(_topic_numbers)}"
-    create_topic(cluster.bootstrap, topic, partitions=LOAD.partitions, replicas=cluster.replicas)
+    create_topic(cluster.bootstrap, topic, partitions=load.partitions, replicas=cluster.replicas)
     uploaded_before = cluster.sent_to_bucket()
     figures = run_clients(
-        bench, LOAD, topic, {"bootstrap.servers": cluster.bootstrap}, window_s=window_s, at_window_edge=at_window_edge,
+        bench, load, topic, {"bootstrap.servers": cluster.bootstrap}, window_s=window_s, at_window_edge=at_window_edge,
         replicas=cluster.replicas, cool_ms=1000,
     )  # fmt: skip
     uploaded = cluster.sent_to_bucket() - uploaded_before
