@@ -123,6 +123,10 @@ class HelperProcess(Generic[S]):
         """Return whether the process was started and has ended."""
         return self._process is not None and self._process.poll() is not None
 
+    async def exit_status(self) -> int | None:
+        """Wait for a closed process to exit, and return its status. A signal is negative, and None means no start."""
+        return None if self._process is None else await asyncio.to_thread(self._process.wait)
+
     def close(self) -> None:
         """Kill the process without waiting for it to exit."""
         if self._process is not None:

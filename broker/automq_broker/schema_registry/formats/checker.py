@@ -1,8 +1,9 @@
 """Runs the schema formats in a child process, under the limits of `model`."""
 
 import asyncio
+import signal
 from collections.abc import Callable
-from typing import Concatenate, Final, ParamSpec, TypeVar
+from typing import Concatenate, Final, ParamSpec, TypeVar, cast
 
 from automq_broker.adapters.process.worker_process import HelperProcess
 from automq_broker.ports import HelperLost
@@ -21,6 +22,9 @@ P = ParamSpec("P")
 
 _IDLE_S: Final = 300.0
 """The child process ends after this time without a call, which frees its memory."""
+
+_WAIT_MAX_S: Final = 60.0
+"""The longest wait for one call. The child process has a low priority, so a busy CPU can stretch a valid check a lot."""
 
 
 def _bytes(text: str) -> int:
@@ -43,8 +47,9 @@ class Checker:
     The process starts with the first call. Every method raises InvalidSchema or CheckerUnavailable.
     """
 
-    def __init__(self, time_max_s: float = model.TIME_MAX_S) -> None:
-        self._time_max_s = time_max_s
+    def __init__(self, cpu_max_s: float = model.CPU_MAX_S, wait_max_s: float = _WAIT_MAX_S) -> None:
+        self._cpu_max_s = cpu_max_s
+        self._wait_max_s = wait_max_s
         self._lock = asyncio.Lock()
         self._helper: HelperProcess[Child] | None = None
         self._expiry: asyncio.TimerHandle | None = None
@@ -72,7 +77,7 @@ class Checker:
         _check_size(source)
         return await self._call(Child.serialized, source)
 
-    async def _call(self, method: Callable[Concatenate[Child, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
+    async def _call(self, method: Callable[Concatenate[Child, P], R], /, *arguments: P.args, **_: P.kwargs) -> R:
         async with self._lock:
             if self._expiry is not None:
                 self._expiry.cancel()
@@ -80,13 +85,17 @@ class Checker:
                 self.close()
             try:
                 helper = self._helper or await self._start()
-                async with asyncio.timeout(self._time_max_s):
-                    return await helper.call(method, *arguments, **named)
+                async with asyncio.timeout(self._wait_max_s):
+                    return cast("R", await helper.call(Child.within, self._cpu_max_s, method, arguments))
             except TimeoutError:
                 self.close()
-                raise LimitExceeded(f"checking the schema took more than {self._time_max_s:g} s") from None
+                raise CheckerUnavailable(f"its process did not respond within {self._wait_max_s:g} s") from None
             except HelperLost as error:
+                lost = self._helper
                 self.close()
+                if lost is not None and await lost.exit_status() == -signal.SIGPROF:
+                    message = f"checking the schema took more than {self._cpu_max_s:g} s of CPU time"
+                    raise LimitExceeded(message) from None
                 raise CheckerUnavailable(str(error)) from error
             except asyncio.CancelledError:  # the process is still busy, and would use up the next call's time
                 self.close()

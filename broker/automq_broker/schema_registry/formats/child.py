@@ -6,9 +6,10 @@ COST: this module imports neither asyncio nor the broker's ports, which would do
 import contextlib
 import importlib
 import resource
+import signal
 import sys
-from collections.abc import Iterator
-from typing import Final, cast
+from collections.abc import Callable, Iterator
+from typing import Any, Final, cast
 
 from automq_broker.schema_registry.formats import model
 from automq_broker.schema_registry.formats.model import Format, InvalidSchema, LimitExceeded, Parsed, SchemaType, Source
@@ -27,6 +28,14 @@ class Child:
             with contextlib.suppress(ValueError):  # a lower limit applies, or the system lacks this limit
                 resource.setrlimit(which, (limit, limit))
         sys.setrecursionlimit(_RECURSION_MAX)
+
+    def within(self, cpu_s: float, method: Callable[..., object], arguments: tuple[Any, ...]) -> object:
+        """Call a method. After `cpu_s` of CPU time, SIGPROF ends the process, also inside a C library."""
+        signal.setitimer(signal.ITIMER_PROF, cpu_s)
+        try:
+            return method(self, *arguments)
+        finally:
+            signal.setitimer(signal.ITIMER_PROF, 0)
 
     def parse(self, source: Source) -> Parsed:
         with _reporting_limits():

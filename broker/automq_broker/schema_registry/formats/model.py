@@ -16,8 +16,8 @@ REFERENCES_MAX: Final = 500
 """The number of transitive references."""
 DEPTH_MAX: Final = 200
 """The nesting of JSON objects and arrays, or of Protobuf messages."""
-TIME_MAX_S: Final = 10.0
-"""The time to parse one schema, or to compare two."""
+CPU_MAX_S: Final = 10.0
+"""The CPU time to parse one schema, or to compare two."""
 MEMORY_BYTES_MAX: Final = 256 << 20
 """The memory of the child process."""
 
@@ -39,7 +39,7 @@ class LimitExceeded(InvalidSchema):
 
 
 class CheckerUnavailable(AutomqError):
-    """Raised when the child process ended or did not start. The call may be retried."""
+    """Raised when the child process ended, hangs or did not start. The call may be retried."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -158,24 +158,36 @@ def test_schemas_of_different_types_are_incompatible(run, checker):
 def test_a_slow_check_is_stopped_and_the_next_call_gets_its_own_time(run):
     async def scenario(checker):
         process = await started_process(checker)
-        checker._time_max_s = 0.2
+        checker._cpu_max_s = 0.2
         slow, waiting = asyncio.create_task(checker.incompatibilities(*SLOW)), asyncio.create_task(checker.parse(SMALL))
         await asyncio.sleep(0)
-        checker._time_max_s = model.TIME_MAX_S
-        with pytest.raises(LimitExceeded, match="took more than"):
+        checker._cpu_max_s = model.CPU_MAX_S
+        with pytest.raises(LimitExceeded, match="took more than .* of CPU"):
             await slow
-        assert process.wait(30) == -signal.SIGKILL
+        assert process.wait(30) == -signal.SIGPROF
         assert (await waiting).text == '"int"'
 
     with closing(Checker()) as checker:
         run(scenario(checker))
 
 
+def test_time_without_the_cpu_does_not_make_a_schema_invalid(run):
+    async def scenario(checker):
+        process = await started_process(checker)
+        checker._cpu_max_s = 0.1
+        process.send_signal(signal.SIGSTOP)
+        asyncio.get_running_loop().call_later(0.3, process.send_signal, signal.SIGCONT)
+        return await checker.parse(SMALL)
+
+    with closing(Checker()) as checker:
+        assert run(scenario(checker)).text == '"int"'
+
+
 def test_a_process_that_hangs_is_replaced(run):
-    with closing(Checker(time_max_s=3)) as checker:
+    with closing(Checker(wait_max_s=3)) as checker:
         process = run(started_process(checker))
         process.send_signal(signal.SIGSTOP)
-        with pytest.raises(LimitExceeded, match="took more than 3 s"):
+        with pytest.raises(CheckerUnavailable, match="did not respond within 3 s"):
             run(checker.parse(Source(AVRO, '"int"' + " " * 900_000)))
         assert process.wait(30) == -signal.SIGKILL
         assert run(checker.parse(SMALL)).text == '"int"'

@@ -339,7 +339,7 @@ def test_the_child_process_compiles_a_schema_with_the_most_references():
     text = "".join(f'import "{name}";' for name in references) + "message A { optional R7 r = 1; }"
 
     async def check():
-        with contextlib.closing(Checker(time_max_s=120)) as checker:
+        with contextlib.closing(Checker()) as checker:
             return await checker.parse(source(text, references))
 
     assert "optional .R7 r = 1;" in asyncio.run(check()).text
