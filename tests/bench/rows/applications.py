@@ -43,7 +43,7 @@ _ACK_P50 = Demand(must=2.0, aim=1.0, is_least=False)
 class Load:
     """A load, and by the name of a lane the client properties that replace its plaintext address."""
 
-    megabytes_per_s: int
+    megabytes_per_s: float
     groups: int
     partitions: int = 100
     producers: int = 4
@@ -51,7 +51,7 @@ class Load:
 
     @property
     def records_per_s(self) -> int:
-        return self.megabytes_per_s * 1_000_000 // _RECORD_BYTES
+        return round(self.megabytes_per_s * 1_000_000 / _RECORD_BYTES)
 
     def __str__(self) -> str:
         groups = f"{self.groups} groups" if self.groups > 1 else "1 group"

@@ -59,7 +59,7 @@ def copies(bench: Bench) -> list[Row]:
         figure_row("copied: bytes between brokers per copied byte", "", copied, "between_brokers",
                    Demand(must=1.15, aim=1.05, is_least=False), headers, batches),
         _relative_row("zonal ack p50 beside a frozen follower / without copies", "ms", frozen, "ack_p50",
-                      Demand(must=1.1, aim=1.0, is_least=False)),
+                      Demand(must=1.1, aim=1.0, is_least=False), busy_note(frozen)),
         _relative_row("zonal ack p99 beside a frozen follower / without copies", "ms", frozen, "ack_p99"),
         _relative_row("zonal records acknowledged beside a frozen follower / without copies", "%", frozen,
                       "acked_percent", Demand(must=0.9)),
@@ -75,9 +75,9 @@ def _in_turns(bench: Bench, lanes: Mapping[str, Callable[[], Figures]]) -> Round
     return rounds
 
 
-def _relative_row(figure: str, unit: str, rounds: Rounds, key: str, demand: Demand | None = None) -> Row:
+def _relative_row(figure: str, unit: str, rounds: Rounds, key: str, demand: Demand | None = None, *notes: str) -> Row:
     """A row whose demand applies to the first lane's median divided by the second's. Both lanes are ours."""
-    row = figure_row(figure, unit, rounds, key, demand)
+    row = figure_row(figure, unit, rounds, key, demand, *notes)
     first, second = map(middle, row.samples.values())
     return replace(row, kafka=None, value=first / second, value_unit="×")
 
@@ -99,21 +99,14 @@ def _counters(zones: ThreeZones) -> tuple[float, ...]:
 
 
 def _measure(bench: Bench, zones: ThreeZones, *, is_copied: bool = False, window_s: float = _WINDOW_S) -> Figures:
-    busy, busy_percent = machine.Busy(), 0.0
-
-    def at_window_edge() -> None:
-        nonlocal busy, busy_percent
-        busy, busy_percent = machine.Busy(), busy.percent()
-
     with _topic(zones, NODE_IDS, LOAD.partitions, is_copied=is_copied) as topic:
         # The counters are read outside the load, which would notice that, and so cover all of it.
         before = _counters(zones)
-        figures = _run(bench, zones, LOAD, topic, window_s, at_window_edge)
+        figures = _run(bench, zones, LOAD, topic, window_s, lambda: None)
         after = _counters(zones)
     between_brokers, packets, written, batches = (end - start for start, end in zip(before, after, strict=True))
     return {
         **figures,
-        "busy_percent": busy_percent,
         "between_brokers": between_brokers / written,
         "with_headers": (between_brokers + _HEADER_BYTES * packets) / written,
         "batch_bytes": written / batches,
@@ -123,17 +116,29 @@ def _measure(bench: Bench, zones: ThreeZones, *, is_copied: bool = False, window
 def _run(
     bench: Bench, zones: ThreeZones, load: Load, topic: str, window_s: float, at_window_edge: Callable[[], None]
 ) -> Figures:
+    busy, busy_percent = machine.Busy(), 0.0
+
+    def at_edge() -> None:
+        nonlocal busy, busy_percent
+        busy, busy_percent = machine.Busy(), busy.percent()
+        at_window_edge()
+
     properties = {"bootstrap.servers": zones.cluster.bootstrap}
-    return run_clients(bench, load, topic, properties, window_s=window_s, at_window_edge=at_window_edge)
+    figures = run_clients(bench, load, topic, properties, window_s=window_s, at_window_edge=at_edge)
+    return {**figures, "busy_percent": busy_percent}
 
 
 @contextmanager
 def _load_beside(zones: ThreeZones, leaders: Sequence[int], *, is_copied: bool) -> Iterator[None]:
-    """Send 1 MB/s to another topic meanwhile. All of it must be acknowledged."""
+    """Send 1 MB/s to another topic meanwhile. All of it must be acknowledged.
+
+    The producer is not idempotent, which is librdkafka's default. An idempotent one spins while it has five requests
+    without a response, so it would take all CPUs from the measured clients whenever the follower is frozen.
+    """
     with _topic(zones, leaders, len(leaders), is_copied=is_copied) as topic:
         command = programs.command(
             "rdkafka_load", "produce", zones.cluster.bootstrap, topic, messages=600 * _BESIDE_RECORDS_PER_S, size=1000,
-            partitions=len(leaders), rate=_BESIDE_RECORDS_PER_S, acks="all", enable_idempotence="true",
+            partitions=len(leaders), rate=_BESIDE_RECORDS_PER_S, acks="all",
         )  # fmt: skip
         with subprocess.Popen([*die_with_parent(), *command], stdout=subprocess.PIPE, text=True) as producer:
             try:

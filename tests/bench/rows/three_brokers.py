@@ -55,8 +55,8 @@ _WAL_BYTES = 256 << 20
 WAL = {"s3.wal.capacity": str(_WAL_BYTES)}
 """The setting that `write_wal_laps` expects."""
 
-_COPIED_LOAD = replace(LOAD, megabytes_per_s=2)
-"""At 5 MB/s, Kafka and the proxies between the zones saturate two CPUs, which hides the CPU time that Kafka would use."""
+_COPIED_LOAD = replace(LOAD, megabytes_per_s=0.4)
+"""Each record is a request. At 2 MB/s, Kafka and the proxies between the zones saturate two CPUs, which hides the CPU time that Kafka would use."""
 
 _BROKERS = 3
 _WINDOW_S, _COPIED_WINDOW_S = 20.0, 10.0
@@ -113,7 +113,7 @@ def three_brokers(bench: Bench) -> list[Row]:
 
 
 def three_brokers_copied(bench: Bench) -> list[Row]:
-    """The same clients at 2 MB/s on a topic with a factor of 3, in three zones."""
+    """The same clients at 0.4 MB/s on a topic with a factor of 3, in three zones."""
     with cloud_disk.latency(bench.directory), ExitStack() as stack:
         zones = stack.enter_context(three_zones(bench, _SETTINGS))
         write_wal_laps(bench, zones.cluster)
@@ -160,7 +160,7 @@ def _compare(bench: Bench, clusters: Mapping[str, _Cluster], load: Load, window_
     """Warm the JVMs up and measure the clusters in turns. Return the rounds, and a note on the warm-up."""
     *_, last = clusters.values()
     jvms = [bench.java_clients().pid, *(broker.process.pid for broker in last.brokers)]
-    note = warm_up(bench, jvms, lambda: _measure(bench, last, load), limit_s=150)
+    note = warm_up(bench, jvms, lambda: _measure(bench, last, LOAD), limit_s=150)
     _measure(bench, clusters["ours"], load, window_s=1)
     lanes = [cluster.brokers[0] for cluster in clusters.values()]
     return interleave(bench, lanes, lambda lane: _measure(bench, clusters[lane.name], load, window_s)), note
