@@ -21,6 +21,7 @@ from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata import copies, features, restored
 from automq_broker.metadata.control.topics import cordoned_by, is_cordoned
 from automq_broker.metadata.durability import wal_of
+from automq_broker.metadata.hidden import visible_start
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 from automq_broker.metadata.keyspaces import MANAGED_CONFIGS
 from automq_broker.metadata.queries import durability_status
@@ -191,7 +192,7 @@ def _partition(state: State, topic: str, stream: Stream) -> admin.Partition:
         assigned=stream.assigned,
         owner=stream.owner if stream.is_open else None,
         leader_epoch=stream.epoch,
-        start_offset=stream.start_offset,
+        start_offset=visible_start(state, stream.stream_id),
         committed_end=stream.committed_end,
         follower=None if follower is None else follower.node_id,
     )

@@ -315,6 +315,7 @@ class Broker:
         self._pages.watch_clients(self._services.client_metrics)
         follow_quotas(self.control, self.server.quotas)
         self._supervisor.start("topic defaults", refresh_static_defaults(self.control, self._configs))
+        self._supervisor.start("retention defaults", self._services.engine.recent_changes.store_defaults())
         self._pages.watch_logins(self._services.logins)
         for issuer in set(self._services.logins.issuers.values()):
             self._supervisor.start("keys of the tokens' issuer", issuer.run())

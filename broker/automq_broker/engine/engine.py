@@ -60,8 +60,10 @@ from automq_broker.engine.remote.reader import ColdReader
 from automq_broker.engine.retention.delete_records import RecordDeleter
 from automq_broker.engine.retention.enforcer import Retention
 from automq_broker.engine.retention.forecast import ExpiryForecast
+from automq_broker.engine.retention.hidden_records import HiddenRecords
 from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
 from automq_broker.engine.retention.point_gc import PointCollector
+from automq_broker.engine.retention.recent_changes import RecentChanges
 from automq_broker.engine.retention.trash_purger import TrashPurger
 from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.engine.txn_index.index import AbortedTransactions
@@ -189,10 +191,11 @@ class Engine:
         return written[-1] if written else partition.log.leader_epoch
 
     def size_bytes(self, partition: Partition) -> int:
-        """Bytes of the partition's live ranges in the bucket, and of what only the WAL holds."""
-        return self.metadata.state.stored_bytes(partition.stream_id) + self.uploader.waiting_bytes_of(
-            partition.stream_id
-        )
+        """Bytes of the partition's live ranges in the bucket without hidden records, and of what only the WAL holds."""
+        state, stream_id = self.metadata.state, partition.stream_id
+        stream = state.streams.get(stream_id) if stream_id in self.open_partitions.with_hidden else None
+        stored = state.stored_bytes(stream_id) if stream is None else stream.bytes_from(partition.log.start_offset)
+        return stored + self.uploader.waiting_bytes_of(stream_id)
 
     def bytes_from(self, partition: Partition, offset: int, limit: int) -> int:
         """Return an upper bound of the bytes available from `offset`, capped at `limit`, without reading any."""
@@ -565,6 +568,7 @@ class Engine:
         return RecordDeleter(
             metadata=self.metadata,
             uploader=self.uploader,
+            hidden_records=self.hidden_records,
             keep_producers=self.producer_archive.keep,
             clock=self.outside.clock,
             start_task=self.supervisor.start,
@@ -591,11 +595,35 @@ class Engine:
             metadata=self.metadata,
             open_partitions=self.open_partitions,
             uploader=self.uploader,
+            changes=self.recent_changes,
+            hidden_records=self.hidden_records,
             keep_producers=self.producer_archive.keep,
             cold=self.cold,
             config=self.config,
             clock=self.outside.clock,
             rng=self.outside.rng,
+        )
+
+    @cached_property
+    def recent_changes(self) -> RecentChanges:
+        """Knows the recent changes of configs that make topics lose records."""
+        return RecentChanges(
+            metadata=self.metadata,
+            config_of=self.topics.config_of,
+            kept_ms_max=lambda: self.object_eraser.hidden_ms_max,
+            clock=self.outside.clock,
+            node_id=self.node_id,
+        )
+
+    @cached_property
+    def hidden_records(self) -> HiddenRecords:
+        """Hides removed records, and deletes them at their deadline."""
+        return HiddenRecords(
+            metadata=self.metadata,
+            open_partitions=self.open_partitions,
+            changes=self.recent_changes,
+            keep_producers=self.producer_archive.keep,
+            clock=self.outside.clock,
         )
 
     def expiry_forecast(self, reads_s: float) -> ExpiryForecast:
@@ -683,10 +711,16 @@ class Engine:
                 and not partition.is_internal
                 and not self.open_partitions.is_on_hold(partition)
             ),
-            policy_of=lambda partition: topic_policy(self.open_partitions, partition),
+            policy_of=self._cleaning_policy,
             is_pressed=lambda: self.admission.is_slowing,
             period_ms=self._forced_cleaning_period_ms,
         )
+
+    def _cleaning_policy(self, partition: Partition) -> CleaningPolicy:
+        had_records = partition.stream_id not in self.open_partitions.compacted_while_empty
+        topic = self.metadata.state.topic(partition.topic) if had_records else None
+        is_deferred = topic is not None and self.recent_changes.compacted_from_ms(topic) is not None
+        return topic_policy(self.open_partitions, partition, is_deferred=is_deferred)
 
     def _forced_cleaning_period_ms(self) -> int:
         """Return the time between forced passes. It leaves time for the passes, and for deleting what they replace."""
@@ -805,6 +839,7 @@ class Engine:
             trimmer=self.wal_trimmer,
             wal=self.wal_eraser,
             retention=self.retention,
+            hidden_records=self.hidden_records,
             cleaner=self.cleaner,
             objects=self.object_eraser,
             ids=self.ids,

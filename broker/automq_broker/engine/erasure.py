@@ -12,6 +12,7 @@ from automq_broker.engine.cleaner.cleaner import Cleaner
 from automq_broker.engine.object_compaction.eraser import ObjectEraser
 from automq_broker.engine.produce.appender import Appender
 from automq_broker.engine.retention.enforcer import Retention
+from automq_broker.engine.retention.hidden_records import HiddenRecords
 from automq_broker.engine.upload.id_allocator import ObjectIds
 from automq_broker.engine.upload.uploader import Uploader
 from automq_broker.engine.wal.eraser import WalEraser
@@ -34,7 +35,7 @@ class Step(IntEnum):
     """A step of an erasure. The values are sent between brokers."""
 
     CLEAN = 1
-    """Upload the WAL and erase it, apply retention, and compact by key."""
+    """Upload the WAL and erase it, apply retention, delete the hidden records, and compact by key."""
     REWRITE = 2
     """Rewrite this broker's objects that hold deleted records."""
     REWRITE_ALL = 3
@@ -67,6 +68,7 @@ class BrokerEraser:
         trimmer: WalTrimmer,
         wal: WalEraser,
         retention: Retention,
+        hidden_records: HiddenRecords,
         cleaner: Cleaner,
         objects: ObjectEraser,
         ids: ObjectIds,
@@ -77,6 +79,7 @@ class BrokerEraser:
         self._trimmer = trimmer
         self._wal = wal
         self._retention = retention
+        self._hidden_records = hidden_records
         self._cleaner = cleaner
         self._objects = objects
         self._ids = ids
@@ -137,7 +140,8 @@ class BrokerEraser:
         except TimeoutError:
             return [f"the WAL was not uploaded within {_UPLOAD_S_MAX:g} s; see the broker's log"]
         await self._retention.run_once()
-        problems = await self._cleaner.clean_now(is_reported)
+        problems = await self._hidden_records.erase_now()
+        problems += await self._cleaner.clean_now(is_reported)
         await self._wal.erase_now()
         return problems
 

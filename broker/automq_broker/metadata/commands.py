@@ -314,6 +314,8 @@ class SetConfigs(Command[None]):
     resource_name: str
     upserts: Mapping[str, str] = field(default_factory=dict)
     deletes: tuple[str, ...] = ()
+    now_ms: int = field(default=0, compare=False)
+    """It is not sent. The controller sets it for a topic, to date the values that the command replaces."""
 
 
 CATCH_UP: Final = SetConfigs(resource_type=ResourceType.BROKER, resource_name="")

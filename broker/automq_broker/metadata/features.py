@@ -99,8 +99,8 @@ _ENABLED_BY: Final = {
     (METADATA_VERSION, CIDR_ACLS_LEVEL): "address ranges in ACLs",
     (METADATA_VERSION, UNREGISTER_CONTROLLER_LEVEL): "the UnregisterController API",
     (durability.FEATURE, durability.COPY_LEVEL): (
-        "second copies of replicated and internal topics (they cost traffic between zones, which `automq cost` prices; "
-        f"to opt out, {durability.OPT_OUT_OF_COPIES})"
+        "the undo of mistakes, and second copies of replicated and internal topics (they cost traffic between zones, "
+        f"which `automq cost` prices; to opt out, {durability.OPT_OUT_OF_COPIES})"
     ),
 }
 """What users gain from each level, in the words of the cluster's status. Every feature's highest level has an entry."""
@@ -198,6 +198,21 @@ def has_dead_letters(state: StateTables) -> bool:
 def has_copies(state: StateTables) -> bool:
     """Whether durability.version allows second copies."""
     return (FEATURE_LEVELS.get(state, durability.FEATURE) or 0) >= durability.COPY_LEVEL
+
+
+def has_undo(state: StateTables) -> bool:
+    """Whether the state that undoes mistakes may be stored. It comes with the level of second copies."""
+    return has_copies(state)
+
+
+def check_has_undo(state: StateTables) -> None:
+    """Raise ClientFault UNSUPPORTED_VERSION unless `has_undo`."""
+    if not has_undo(state):
+        raise ClientFault(
+            ErrorCode.UNSUPPORTED_VERSION,
+            f"This needs {durability.FEATURE} {durability.COPY_LEVEL}. Finish the upgrade first: `automq cluster "
+            "status` shows the command.",
+        )
 
 
 def check_group_configs(state: StateTables, upserts: Mapping[str, str]) -> None:

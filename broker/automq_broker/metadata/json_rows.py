@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 def encode(value: object) -> str:
-    """Return the JSON text of a dataclass, or of a tuple of dataclasses."""
+    """Return the JSON text of a dataclass, or of a tuple or mapping of such fields."""
     return json.dumps(_plain(value), separators=(",", ":"), sort_keys=True)
 
 

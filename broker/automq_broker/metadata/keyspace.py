@@ -115,6 +115,10 @@ class PerOwner(Generic[K, V]):
         each = self._declared
         return Keyspace(f"{each.name}:{owner}", key=each.key, value=each.value, is_secret=each.is_secret)
 
+    def has(self, resource_type: int, resource_name: str) -> bool:
+        """Whether a config resource is the instance of any owner."""
+        return resource_type == _BROKER and resource_name.partition(":")[0] == self._declared.name
+
 
 class _Decoded(Mapping[K, V]):
     """A read-only view that decodes stored entries on access."""

@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from uuid import UUID
 
 from automq_broker.contract.durability import Durability
+from automq_broker.metadata import json_rows
 from automq_broker.metadata.keyspace import (
     INTEGER,
     NOTHING,
@@ -143,6 +144,19 @@ class RestoreOrigin:
     """The restored links by name, and whether each was paused at the point."""
 
 
+class Step(NamedTuple):
+    """The records of a partition below `offset` and above the step before, hidden from `since_ms` until `until_ms`."""
+
+    offset: int
+    since_ms: int
+    until_ms: int
+
+
+@lru_cache(maxsize=16_384)  # COST: each fetch from a replica reads its partition's steps
+def _decode_steps(text: str) -> tuple[Step, ...]:
+    return tuple(Step(*each) for each in json.loads(text))
+
+
 def _encode_durability(value: RegisteredWal | Durability) -> str:
     return value.value if isinstance(value, Durability) else ",".join(map(str, value))
 
@@ -171,6 +185,7 @@ _DURABILITY: Final = Codec[RegisteredWal | Durability](_encode_durability, _deco
 _ID_OR_NAME: Final = Codec[int | str](str, lambda text: int(text) if text.isdecimal() else text)
 _PARTITION: Final = Codec[tuple[str, int]](lambda each: f"{each[0]}:{each[1]}", _decode_partition)
 _POLICY_KEY: Final = Codec[tuple[str, str]](":".join, _decode_policy_key)
+_STEPS: Final = Codec[tuple[Step, ...]](json_rows.encode, _decode_steps)
 _UUID: Final = Codec[UUID](str, UUID)
 
 # --- the cluster ---
@@ -201,6 +216,12 @@ TRASH_DEFAULTS: Final = _declare("trash", key=TEXT, value=INTEGER)
 
 FORMER_TOPIC_IDS: Final = _declare("former-topic-ids", key=_UUID, value=_UUID)
 """The current id of each topic that was restored under another name, by each id that it had before."""
+
+HIDDEN_RECORDS: Final = PerOwner(_declare("hidden-records", key=INTEGER, value=_STEPS))
+"""The removed records that can be undeleted, by stream id. The owner is the id of the topic's first stream. See `hidden`."""
+
+RETENTION_DEFAULTS: Final = _declare("retention-defaults", key=TEXT, value=TEXT)
+"""The defaults of retention and the cleanup policy: by node id, and under `cluster` and `former`. See `former_configs`."""
 
 PRODUCER_ID_FLOORS: Final = _declare("producer-id-floors", key=INTEGER, value=INTEGER)
 """The lowest valid producer id, by partition of `__transaction_state`. See `control.producer_id_floors`."""

@@ -10,6 +10,7 @@ from typing import Final
 from uuid import UUID
 
 from automq_broker.kernel.ids import StreamId
+from automq_broker.metadata import hidden
 from automq_broker.metadata.keyspaces import PAIRINGS
 from automq_broker.metadata.records import digest, object_added
 from automq_broker.metadata.rows import (
@@ -64,6 +65,7 @@ def build_state(
         _add_topic(state, topic, by_id)
     if keeps is not None:
         _keep(state, keeps)
+        hidden.fit_to_streams(state)
     live = Counter(each.object_id for row in by_id.values() for each in row.ranges)
     for row in objects:
         state.add_object(row.object_id, _entry(row, live[row.object_id]))

@@ -51,7 +51,15 @@ SKIPPED_EPOCHS_CONFIG: Final = "automq.skipped.epochs"
 RENAMED_AT_CONFIG: Final = "automq.renamed.at"
 """The hidden config with the partitions' end offsets when the topic was restored under another name."""
 
+FORMER_CONFIGS_CONFIG: Final = "automq.former.configs"
+"""The hidden config with the recent values of a topic's retention and cleanup policy. See `former_configs`."""
+
+UNDELETIONS_CONFIG: Final = "automq.undeletions"
+"""The hidden config that counts how often a topic's hidden records were brought back. See `hidden`."""
+
 _HIDDEN_CONFIGS: Final = (
+    FORMER_CONFIGS_CONFIG,
+    UNDELETIONS_CONFIG,
     REPLICATION_CONFIG,
     LINK_CONFIG,
     HOLD_CONFIG,

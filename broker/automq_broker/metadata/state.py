@@ -37,9 +37,10 @@ from automq_broker.metadata.commands import (
     TakeOverNode,
     UnfenceNode,
 )
-from automq_broker.metadata.control import copies, links, nodes, objects, points, streams, topics, trash
+from automq_broker.metadata.control import copies, hidden, links, nodes, objects, points, streams, topics, trash
 from automq_broker.metadata.copies import ClearTakenStreams, CloseFromCopy, GrantCopyTakeover, SetFollower
 from automq_broker.metadata.decision import Decision
+from automq_broker.metadata.hidden import ExpireHidden, HideRecords, PurgeHidden, UndeleteRecords
 from automq_broker.metadata.links import (
     ChangeLinkedTopics,
     DeleteLink,
@@ -75,6 +76,10 @@ _RULES: Final[dict[type, Callable[[Any, Any], Decision[Any]]]] = {
     OpenStream: streams.open_stream,
     CloseStream: streams.close_stream,
     AdvanceStart: streams.advance_start,
+    HideRecords: hidden.hide,
+    ExpireHidden: hidden.expire,
+    UndeleteRecords: hidden.undelete,
+    PurgeHidden: hidden.purge,
     AllocateObjectIds: objects.lease_object_ids,
     AllocateProducerIds: objects.lease_producer_ids,
     CommitObject: objects.commit,

@@ -225,9 +225,15 @@ class Stream:
             (StreamEpoch(epoch), Offset(start)) for epoch, start in zip(self.opens[::2], self.opens[1::2], strict=True)
         )
 
-    def stored_bytes(self) -> int:
-        """Bytes of all ranges."""
-        return sum(self.cells[_LENGTH_CELL::CELLS])
+    def stored_bytes(self, first: int = 0) -> int:
+        """Bytes of all ranges from the one with this index on."""
+        return sum(self.cells[first * CELLS + _LENGTH_CELL :: CELLS])
+
+    def bytes_from(self, offset: int) -> int:
+        """Estimate the bytes of the records from an offset on. The range with that offset counts in proportion."""
+        first = bisect_right(self.ends, offset)
+        parts = (each.length * (each.end - offset) // (each.end - each.start) for each in self.rows_from(offset, 1))
+        return min(sum(parts) + self.stored_bytes(first + 1), self.stored_bytes(first))
 
     def sizes(self) -> Iterator[tuple[int, int]]:
         """The object of each range, and the bytes that the range and its checkpoint take there. Iterates over a copy."""

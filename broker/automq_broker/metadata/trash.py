@@ -17,7 +17,7 @@ from uuid import UUID
 from automq_broker.contract.trash import DEFAULT_RETENTION_MS, HOLD_CONFIG, PROTECTION_CONFIG, RETENTION_CONFIG
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps
-from automq_broker.metadata import links
+from automq_broker.metadata import hidden, links
 from automq_broker.metadata.commands import CloseStream, Command, SetConfigs
 from automq_broker.metadata.configs.values import LONG_MAX
 from automq_broker.metadata.keyspaces import FORMER_TOPIC_IDS, TRASH_DEFAULTS
@@ -165,8 +165,13 @@ def trashing(state: StateTables, topic: Topic, now_ms: int, kept_ms: int) -> tup
 
 def removal(state: StateTables, topic_id: UUID, now_ms: int) -> tuple[Record, ...]:
     """Return the records that remove a live or trashed topic permanently."""
-    removed, former = TopicRemoved(since_ms=now_ms, topic_id=topic_id), former_ids(state, topic_id)
-    return (removed, FORMER_TOPIC_IDS.record(deletes=former)) if former else (removed,)
+    records: list[Record] = [TopicRemoved(since_ms=now_ms, topic_id=topic_id)]
+    if former := former_ids(state, topic_id):
+        records.append(FORMER_TOPIC_IDS.record(deletes=former))
+    keyspace = hidden.keyspace_of(state.stored_topics[topic_id])
+    if with_steps := keyspace.read(state):
+        records.append(keyspace.record(deletes=with_steps))
+    return tuple(records)
 
 
 def former_ids(state: StateTables, topic_id: UUID) -> list[UUID]:

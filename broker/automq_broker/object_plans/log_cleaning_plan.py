@@ -9,7 +9,7 @@ Source: LogCleanerManager (Kafka).
 
 from bisect import bisect_right
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import takewhile
 from typing import Final, NamedTuple
 
@@ -75,6 +75,8 @@ class CleaningPolicy:
     delete_retention_ms: int
     segment_ms: int
     segment_bytes: int
+    is_deferred: bool = False
+    """Whether the topic has recently become compacted, so that only the maximum lag or an erasure starts a pass."""
 
 
 class ForcedPass(NamedTuple):
@@ -138,6 +140,8 @@ def judge(
     `stored_bytes` is the size of all its ranges. `since_ms` comes from the previous check, because merges make objects
     younger. `now_ms` may be ahead by `doubt_ms`, which matters only for the minimum lag.
     """
+    if policy.is_deferred:
+        config, forced = replace(config, object_age_ms_max=None), forced if forced and forced.is_urgent else None
     first = bisect_right(stream.ranges, compacted_to, key=lambda span: span.end)
     dirty = [stream.ranges[index] for index in range(first, len(stream.ranges))]
 
@@ -175,7 +179,8 @@ def judge(
     left_ms = (before_ms if 0 <= before_ms < since_ms else since_ms) + policy.max_compaction_lag_ms - now_ms
 
     def is_due_with(more_bytes: int) -> bool:
-        return left_ms < 0 or _is_worth_a_pass(dirty_range, more_bytes, now_ms - since_ms, policy, config)
+        is_worth_it = _is_worth_a_pass(dirty_range, more_bytes, now_ms - since_ms, policy, config)
+        return left_ms < 0 or (is_worth_it and not policy.is_deferred)
 
     is_due = bool(cleanable) and is_due_with(0)
     too_young = list(takewhile(lambda span: is_cleanable(span, 0), dirty[len(cleanable) :]))

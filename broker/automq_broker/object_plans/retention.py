@@ -10,7 +10,7 @@ Source: UnifiedLog.deleteRetentionMsBreachedSegments, deleteRetentionSizeBreache
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple, Self
 
 from automq_broker.kernel.ids import Offset
@@ -40,13 +40,26 @@ class Limits:
 
     @classmethod
     def of(cls, config: Callable[[str], str]) -> Self:
-        """Read the limits from a topic's effective configs."""
+        """Read the limits from a topic's effective configs. A cleanup policy without `delete` turns them off."""
+        deletes = "delete" in config("cleanup.policy").split(",")
         return cls(
-            retention_ms=int(config("retention.ms")),
+            retention_ms=int(config("retention.ms")) if deletes else OFF,
             # SAFETY: any negative size means no limit, as in Kafka. Used as a limit, it would expire every record.
-            retention_bytes=max(int(config("retention.bytes")), OFF),
+            retention_bytes=max(int(config("retention.bytes")), OFF) if deletes else OFF,
             segment_ms=int(config("segment.ms")),
             segment_bytes=int(config("segment.bytes")),
+        )
+
+    @property
+    def is_off(self) -> bool:
+        """Whether nothing expires."""
+        return self.retention_ms == self.retention_bytes == OFF
+
+    def loosened(self, other: Self) -> Self:
+        """Return limits that keep whatever these or the other limits keep."""
+        ages, sizes = (self.retention_ms, other.retention_ms), (self.retention_bytes, other.retention_bytes)
+        return replace(
+            self, retention_ms=OFF if OFF in ages else max(ages), retention_bytes=OFF if OFF in sizes else max(sizes)
         )
 
 

@@ -13,9 +13,9 @@ import click
 
 from automq_broker.commands.common.kafka_client import Cluster, cluster_options, explain, library, translating_errors
 from automq_broker.commands.common.output import printable_json, time_text
+from automq_broker.commands.common.partitions import offsets_at, partitions_of
 from automq_broker.commands.consume.group_member import MEMBER_SETTINGS, Membership, deferred_stop_signals
 from automq_broker.commands.consume.topic_recreation import TopicWatch
-from automq_broker.commands.topic import offsets_at, partitions_of
 from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import Refused
 

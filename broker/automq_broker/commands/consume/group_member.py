@@ -14,8 +14,8 @@ from typing import Any, Final
 import click
 
 from automq_broker.commands.common.kafka_client import Cluster, library, translating_errors
+from automq_broker.commands.common.partitions import offsets_at
 from automq_broker.commands.common.retry import retry_indefinitely, with_retries
-from automq_broker.commands.topic import offsets_at
 from automq_broker.contract import stop_signals
 from automq_broker.kernel.errors import Refused
 

@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from automq_broker.commands.common.kafka_client import NEVER_DESTROYED, TIMEOUT_S, Cluster, explain, library
+from automq_broker.commands.common.partitions import offsets_at
 from automq_broker.commands.common.retry import is_transient
-from automq_broker.commands.topic import offsets_at
 from automq_broker.contract import trash
 from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.errors import Refused

@@ -7,11 +7,11 @@ import click
 
 from automq_broker.commands.common.kafka_client import TIMEOUT_S, Cluster, cluster_options, explain, translating_errors
 from automq_broker.commands.common.output import echo, print_json, print_table
+from automq_broker.commands.common.partitions import offsets_at, partitions_of
 from automq_broker.commands.common.retry import is_transient, with_retries
 from automq_broker.commands.group import views as group_views
 from automq_broker.commands.group.ahead import command as ahead_command
 from automq_broker.commands.group.coordinator_client import CoordinatorClient
-from automq_broker.commands.topic import offsets_at, partitions_of
 from automq_broker.commands.topic.confirmation import confirm
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, TRANSACTIONS_TOPIC

@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 
 from automq_broker.commands.common.kafka_client import Cluster, explain, translating_errors
 from automq_broker.commands.common.output import echo
+from automq_broker.commands.common.partitions import offsets_at
 from automq_broker.commands.common.retry import is_transient, with_retries
 from automq_broker.commands.group.coordinator_client import CoordinatorClient
-from automq_broker.commands.topic import offsets_at
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.wire.codes import ErrorCode

@@ -16,8 +16,8 @@ from automq_broker.commands.common.kafka_client import (
     translating_errors,
 )
 from automq_broker.commands.common.output import printable_json
+from automq_broker.commands.common.partitions import offsets_at, partitions_of
 from automq_broker.commands.tables.options import FROM_VARIABLES
-from automq_broker.commands.topic import offsets_at, partitions_of
 from automq_broker.contract.tables import JSON_SCHEMA, JSON_SCHEMA_BYTES_MAX, TRANSFORM, UPSERT, VALUE_TYPE
 from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.errors import Refused

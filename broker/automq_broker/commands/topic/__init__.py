@@ -17,13 +17,16 @@ from automq_broker.commands.common.kafka_client import (
     translating_errors,
 )
 from automq_broker.commands.common.output import echo, print_json, print_table
-from automq_broker.commands.common.retry import with_retries
-from automq_broker.commands.topic import trash
+from automq_broker.commands.common.partitions import leaders_in, metadata_of, offsets_at, partitions_of
+from automq_broker.commands.common.special_resources import NotOffered
+from automq_broker.commands.topic import importing, rewind, trash, undelete
 from automq_broker.commands.topic.confirmation import confirm
 from automq_broker.commands.topic.durability import durability_of
+from automq_broker.commands.topic.removed import amount_text, deadline_text, removed_records
 from automq_broker.contract import durability_report
 from automq_broker.contract.admin import TopicDurability
 from automq_broker.contract.durability import MIN_INSYNC_CONFIG, TOPIC_CONFIG
+from automq_broker.contract.removed_resource import RemovedRecords
 from automq_broker.contract.terminal import shell_command
 from automq_broker.contract.trash import HOLD_CONFIG, PROTECTION_CONFIG
 from automq_broker.contract.trash_resource import HOLD_MEANING
@@ -53,6 +56,9 @@ command.add_command(trash.list_trash)
 command.add_command(trash.restore)
 command.add_command(trash.purge)
 command.add_command(trash.release)
+command.add_command(undelete.command)
+command.add_command(importing.command)
+command.add_command(rewind.command)
 
 
 @command.command("list", epilog="\b\nExamples:\n  automq topic list --internal --json")
@@ -171,8 +177,28 @@ def describe(
             echo(f"Hold: {HOLD_MEANING}; `{shell_command('automq topic release', topic['topic'])}` ends it")
         if topic["is_protected"]:
             echo(f"Protection: the topic cannot be deleted while {PROTECTION_CONFIG} is true")
+        if topic["removed"]:
+            _show_removed(RemovedRecords.model_validate(topic["removed"]))
         for key, value in topic["configs"].items():
             echo(f"{key}={value}")
+
+
+def _show_removed(removed: RemovedRecords) -> None:
+    if removed.deadline_ms is not None:
+        undeleting = shell_command("automq topic undelete", removed.topic)
+        echo(
+            f"Removed: {amount_text(removed)}; `{undeleting}` brings all back until {deadline_text(removed.deadline_ms)}"
+        )
+    if removed.compacted_from_ms is not None:
+        echo(f"Compaction: it begins at {deadline_text(removed.compacted_from_ms)}, so that the change can be undone")
+
+
+def _removed(cluster: Cluster, admin: Any, name: str) -> dict[str, Any] | None:
+    try:
+        removed = removed_records(cluster, admin, name)
+    except NotOffered:
+        return None
+    return removed.model_dump(mode="json") if removed.partitions or removed.compacted_from_ms else None
 
 
 def _show_durability(name: str, durability: TopicDurability | None, replication_factor: int = 1) -> None:
@@ -186,8 +212,8 @@ def _show_durability(name: str, durability: TopicDurability | None, replication_
 
 
 def _described(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
-    metadata = _metadata_of(cluster, admin, name)
-    partitions = _leaders(metadata)
+    metadata = metadata_of(cluster, admin, name)
+    partitions = leaders_in(metadata)
     try:
         low, high = _ends_of_served(cluster, admin, name, partitions)
     except Refused:  # a frozen broker is reported as the leader until it is fenced
@@ -203,6 +229,7 @@ def _described(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
         "durability": durability and durability.model_dump(mode="json"),
         "is_held": _is_true(found, HOLD_CONFIG),
         "is_protected": _is_true(found, PROTECTION_CONFIG),
+        "removed": _removed(cluster, admin, name),
         "partitions": [
             {
                 "partition": number,
@@ -400,45 +427,3 @@ def _configs(cluster: Cluster, admin: Any, name: str) -> _Configs:
         entries = found.result(cluster.timeout_s())
     own = ConfigSource.DYNAMIC_TOPIC_CONFIG.value
     return {key: (entries[key].value, entries[key].source != own) for key in sorted(entries)}
-
-
-def partitions_of(cluster: Cluster, admin: Any, topic: str) -> dict[int, int]:
-    """Return the leader of each partition. Raises Refused if the topic does not exist."""
-    return _leaders(_metadata_of(cluster, admin, topic))
-
-
-def _leaders(metadata: Any) -> dict[int, int]:
-    return {number: metadata.partitions[number].leader for number in sorted(metadata.partitions)}
-
-
-def _metadata_of(cluster: Cluster, admin: Any, topic: str) -> Any:
-    with translating_errors(cluster):
-        # SAFETY: list all topics. Requesting an unknown topic by name might auto-create it.
-        found = admin.list_topics(timeout=cluster.timeout_s()).topics.get(topic)
-    if found is None:
-        raise Refused(f"no topic {topic!r}; `automq topic list` shows the existing topics")
-    return found
-
-
-def offsets_at(cluster: Cluster, admin: Any, topic: str, partitions: Iterable[int], where: str | int) -> dict[int, int]:
-    """Return each partition's offset at "earliest", "latest" or a timestamp in ms (the end offset if no record is that
-    recent).
-    """
-    from confluent_kafka import TopicPartition  # noqa: PLC0415 - an optional extra
-    from confluent_kafka.admin import OffsetSpec  # noqa: PLC0415
-
-    match where:
-        case "earliest":
-            spec = OffsetSpec.earliest()
-        case "latest":
-            spec = OffsetSpec.latest()
-        case _:
-            spec = OffsetSpec.for_timestamp(int(where))
-    wanted = {TopicPartition(topic, number): spec for number in partitions}
-    found = with_retries(cluster, admin, lambda timeout_s: _listed(admin, wanted, timeout_s))
-    unknown = [number for number, offset in found.items() if offset < 0]
-    return {**found, **(offsets_at(cluster, admin, topic, unknown, "latest") if unknown else {})}
-
-
-def _listed(admin: Any, wanted: dict[Any, Any], timeout_s: float) -> dict[int, int]:
-    return {each.partition: waiting.result(timeout_s).offset for each, waiting in admin.list_offsets(wanted).items()}

@@ -1,7 +1,6 @@
 """`automq topic trash`, `restore`, `purge` and `release`. They use the user's Kafka login (`contract.trash_resource`)."""
 
 import base64
-import time
 from collections.abc import Collection, Sequence
 from typing import Any
 from uuid import UUID
@@ -15,11 +14,13 @@ from automq_broker.commands.common.kafka_client import (
     library,
     translating_errors,
 )
-from automq_broker.commands.common.output import age_text, print_json, print_table, size_text, time_text
+from automq_broker.commands.common.output import print_json, print_table, size_text
 from automq_broker.commands.common.retry import with_retries
+from automq_broker.commands.common.special_resources import act_on_resource
 from automq_broker.commands.topic.confirmation import confirm
 from automq_broker.commands.topic.hold import expiry_of
-from automq_broker.contract import hold_resource, trash_resource
+from automq_broker.commands.topic.removed import amount_text, deadline_text, removed_records, second_text
+from automq_broker.contract import hold_resource, removed_resource, trash_resource
 from automq_broker.contract.admin.trash import PurgeRequest, RestoreRequest, Trash, TrashedTopic
 from automq_broker.contract.terminal import shell_command
 from automq_broker.contract.trash import HOLD_CONFIG, RETENTION_CONFIG
@@ -108,14 +109,24 @@ def restore(cluster: Cluster, name: str, topic_id: UUID | None, new_name: str | 
 @click.argument("name")
 @_id_option
 @click.option("--all", "is_all", is_flag=True, help="Purge every topic that had this name.")
+@click.option("--removed", is_flag=True, help="Purge the removed records of an existing topic instead.")
 @_yes_option
 @cluster_options
-def purge(cluster: Cluster, name: str, topic_id: UUID | None, is_all: bool, yes: bool) -> None:
-    """Remove a topic from the trash. This cannot be undone."""
-    if is_all and topic_id is not None:
-        raise click.UsageError("use either --id or --all")
+def purge(cluster: Cluster, name: str, topic_id: UUID | None, is_all: bool, removed: bool, yes: bool) -> None:
+    """Remove a topic from the trash. This cannot be undone.
+
+    With --removed, a lowered retention or a new cleanup policy also applies in full from now on.
+    """
+    if is_all + removed + (topic_id is not None) > 1:
+        raise click.UsageError("use only one of --id, --all and --removed")
     cluster = cluster.with_deadline()
     admin = cluster.admin()
+    if removed:
+        amount = amount_text(removed_records(cluster, admin, name))
+        confirm(f"purge what was removed from {name}, {amount}, which cannot be undone", yes)
+        act_on_resource(cluster.with_deadline(), admin, removed_resource.PREFIX + name, removed_resource.PURGE)
+        click.echo(f"purged the removed records of topic {name}")
+        return
     topics = _named(cluster, admin, name) if is_all else [_chosen(cluster, admin, name, topic_id)]
     what = name if len(topics) == 1 else f"{len(topics)} topics named {name}"
     confirm(f"purge {what} with all records, which cannot be undone", yes)
@@ -126,16 +137,20 @@ def purge(cluster: Cluster, name: str, topic_id: UUID | None, is_all: bool, yes:
 
 
 @click.command(epilog="\b\nExamples:\n  automq topic release orders --yes")
-@click.argument("name")
+@click.argument("names", nargs=-1, required=True, metavar="NAME...")
 @_yes_option
 @cluster_options
-def release(cluster: Cluster, name: str, yes: bool) -> None:
+def release(cluster: Cluster, names: tuple[str, ...], yes: bool) -> None:
     """Release the hold of a restored topic.
 
     Retention and compaction run again. The command first shows what they delete.
     """
-    cluster = cluster.with_deadline()
-    admin = cluster.admin()
+    admin = cluster.with_deadline().admin()
+    for name in names:
+        _release(cluster.with_deadline(), admin, name, yes=yes)
+
+
+def _release(cluster: Cluster, admin: Any, name: str, *, yes: bool) -> None:
     if (expiry := expiry_of(cluster, admin, name)) is not None:
         click.echo(hold_resource.release_effect(expiry), err=True)
     confirm(f"let retention and compaction delete the expired records of {name}", yes)
@@ -186,7 +201,7 @@ def report_deadlines(deleted: Collection[str], before: Trash, after: Trash | Non
     for name in deleted:
         if name in deadlines:
             restoring = shell_command("automq topic restore", name)
-            click.echo(f"`{restoring}` restores it until {_deadline(deadlines[name])}", err=True)
+            click.echo(f"`{restoring}` restores it until {deadline_text(deadlines[name])}", err=True)
         elif after.retention_ms:
             click.echo(f"topic {name} is not listed in the trash, so you cannot restore it", err=True)
 
@@ -245,18 +260,10 @@ def _print_topics(topics: Sequence[TrashedTopic]) -> None:
             each.topic_id,
             each.partitions,
             size_text(each.size_bytes),
-            _second(each.deleted_ms),
-            _deadline(each.purge_ms),
+            second_text(each.deleted_ms),
+            deadline_text(each.purge_ms),
             "name is taken" if each.is_name_taken else "" if each.is_settled else "closing",
         )
         for each in topics
     )
     print_table("", ("topic", "id", "partitions ", "size ", "deleted", "restorable until", "note"), rows)
-
-
-def _deadline(purge_ms: int) -> str:
-    return f"{_second(purge_ms)} (in {age_text(purge_ms - time.time() * 1000)})"
-
-
-def _second(time_ms: int) -> str:
-    return time_text(time_ms // 1000 * 1000).replace(".000Z", "Z")

@@ -223,7 +223,7 @@ class _Sender:
 
 def _check_target(cluster: Cluster, topic: str) -> int:
     """Return the topic's number of partitions. Raises Refused if it is missing, or compaction would drop records."""
-    from automq_broker.commands.topic import partitions_of  # noqa: PLC0415 - commands start fast
+    from automq_broker.commands.common.partitions import partitions_of  # noqa: PLC0415 - commands start fast
 
     client = cluster.admin()
     count = len(partitions_of(cluster, client, topic))

@@ -12,6 +12,7 @@ ORDER: delta object, head PUT confirmed, state, subscribers, responses.
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from automq_broker.concurrency.time_slicer import Priority, TimeSlicer, run_sliced
@@ -22,11 +23,12 @@ from automq_broker.controller.log.head_store import HeadStore, MetadataLost
 from automq_broker.controller.log.image import WAKES_PER_ITERATION, MetadataImage
 from automq_broker.controller.log.snapshots import SnapshotMaintenance, TermCounters, encode_in_slices
 from automq_broker.kernel.errors import AutomqError, Bug, ClientFault, Fenced, NotMine, Refused, Retry
-from automq_broker.metadata.commands import AllocateProducerIds, Command
+from automq_broker.metadata.commands import AllocateProducerIds, Command, SetConfigs
 from automq_broker.metadata.control import producer_ids
 from automq_broker.metadata.invariants import check_draft
 from automq_broker.metadata.points import AddPoint, last_number
 from automq_broker.metadata.records import Record
+from automq_broker.metadata.rows import ResourceType
 from automq_broker.metadata.state import State
 from automq_broker.ports import Clock, NotController, OutcomeUnknown
 
@@ -137,6 +139,8 @@ class Term:
             raise NotController("this broker is stepping down as controller")
         if len(self._queue) >= self._config.queue_max:
             raise Retry(f"{len(self._queue)} metadata commands wait already", 0.5)
+        if isinstance(command, SetConfigs) and command.resource_type == ResourceType.TOPIC:
+            command = replace(command, now_ms=self._clock.now_ms())
         waiting = _PendingCommand(command, asyncio.get_running_loop().create_future(), precondition)
         self._queue.append(waiting)
         self._wake.set()

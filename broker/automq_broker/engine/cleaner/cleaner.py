@@ -97,9 +97,9 @@ class CleanerState:
             if is_compacted or self.partition.log.start_offset >= self.forced.end:
                 self.forced = None
 
-    def is_backing_off(self, now: float) -> bool:
+    def is_backing_off(self, now: float, stored_start: Offset) -> bool:
         """Whether the partition is backing off after a failure. Deleting the unreadable records ends the backoff."""
-        is_gone = self.unreadable_below is not None and self.unreadable_below <= self.partition.log.start_offset
+        is_gone = self.unreadable_below is not None and self.unreadable_below <= stored_start
         return now < self.not_before and not is_gone
 
 
@@ -247,7 +247,8 @@ class Cleaner:
 
     def _force_if_new_period(self, progress: CleanerState) -> None:
         """Force a pass if the partition has dirty records or expired tombstones from before the current period."""
-        if self._period_ms is None or progress.forced is not None:
+        is_deferred = progress.dirt.policy is not None and progress.dirt.policy.is_deferred
+        if self._period_ms is None or progress.forced is not None or is_deferred:
             return
         now_ms = self._clock.now_ms()
         began_ms = now_ms - now_ms % self._period_ms()
@@ -317,7 +318,8 @@ class Cleaner:
         due = []
         slicer = TimeSlicer(_CHECKED_AT_ONCE)
         for progress in self.progress.values():
-            if not progress.is_backing_off(self._clock.monotonic()) and await self._is_due(progress, config, now):
+            is_backing_off = progress.is_backing_off(self._clock.monotonic(), self._finder.start_of(progress.partition))
+            if not is_backing_off and await self._is_due(progress, config, now):
                 due.append(progress)
             await slicer.spend()
         return due

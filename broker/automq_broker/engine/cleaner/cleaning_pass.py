@@ -138,7 +138,7 @@ class CleanerPass:
             unfold_bytes_max=self._limits.decompress_limit_bytes,
             block_bytes=self._limits.block_size_bytes,
             block_span_ms=self._compacted.block_span_ms(partition.stream_id),
-            start_offset=partition.log.start_offset,
+            start_offset=self._stored_start(partition),
             erasure_end=erasure_end,
             has_copies=partition.is_internal,
             keeps_last=not partition.is_internal,
@@ -153,6 +153,11 @@ class CleanerPass:
                 trail = written.trail
                 written.batches.clear()  # COST: otherwise two objects would be in memory at once
         return PassResult(known, trail)
+
+    def _stored_start(self, partition: Partition) -> Offset:
+        """SAFETY: a pass must keep the hidden records below the log start offset, because they may be undeleted."""
+        head = self._metadata.state.stream_head(partition.stream_id)
+        return partition.log.start_offset if head is None else head.start_offset
 
     def _unchanged_policy(self, partition: Partition, dirt: CleanableRange) -> CleaningPolicy:
         """Return the policy, or raise NotMine if it changed. A pass may take hours, and a new config must apply at once."""
@@ -261,9 +266,9 @@ class CleanerPass:
         checkpoints = {
             span.object_id: await self._reads.checkpoint_of(span)
             for span in others
-            if span.checkpoint_length > EMPTY_BYTES and span.end > partition.log.start_offset
+            if span.checkpoint_length > EMPTY_BYTES and span.end > self._stored_start(partition)
         }
-        written.drop_below(partition.log.start_offset)
+        written.drop_below(self._stored_start(partition))
         if not written.spans:
             return
         earlier = [(span, checkpoints[span.object_id]) for span in written.spans if span.object_id in checkpoints]

@@ -44,7 +44,7 @@ All passes wait for the check, and thousands of partitions may open at once.
 """
 
 
-def topic_policy(open_partitions: OpenPartitions, partition: Partition) -> CleaningPolicy:
+def topic_policy(open_partitions: OpenPartitions, partition: Partition, *, is_deferred: bool) -> CleaningPolicy:
     """Return the cleaning policy from the topic's effective configs."""
 
     def value(name: str) -> str:
@@ -63,6 +63,7 @@ def topic_policy(open_partitions: OpenPartitions, partition: Partition) -> Clean
         delete_retention_ms=int(value("delete.retention.ms")),
         segment_ms=int(value("segment.ms")),
         segment_bytes=int(value("segment.bytes")),
+        is_deferred=is_deferred,
     )
 
 
@@ -141,6 +142,10 @@ class DirtyRangeFinder:
         except Retry:
             return False
         return True
+
+    def start_of(self, partition: Partition) -> Offset:
+        """Return the offset from which a pass reads. It is below the log start offset while records are hidden."""
+        return self._cold.start_offset(partition.stream_id)
 
     def end_of(self, partition: Partition, objects: Container[ObjectId]) -> Offset | None:
         """Return the end of the partition's last range in these objects, or None if they hold none of its ranges."""

@@ -9,6 +9,7 @@ from automq_broker.engine.fetch.reader import Reader, ReadResult
 from automq_broker.kernel.errors import Corrupt, Refused, Retry
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.log.partition import Isolation
+from automq_broker.metadata.hidden import visible_start
 from automq_broker.metadata.state import State
 from automq_broker.ports import BucketDenied, BucketUnavailable, NotFound
 
@@ -16,7 +17,7 @@ from automq_broker.ports import BucketDenied, BucketUnavailable, NotFound
 def lag_bytes(state: State, stream_id: StreamId, offset: int) -> int:
     """Estimate the bytes in the bucket from `offset` on. Returns 0 if the bucket does not have that offset."""
     head = state.stream_head(stream_id)
-    if head is None or not head.start_offset <= offset < head.committed_end:
+    if head is None or not visible_start(state, stream_id) <= offset < head.committed_end:
         return 0
     return max(
         1, state.stored_bytes(stream_id) * (head.committed_end - offset) // (head.committed_end - head.start_offset)
@@ -29,7 +30,7 @@ async def read_as_replica(
     """Read at least one batch from the bucket, or return None, in which case only the leader can serve this offset."""
     head = state.stream_head(stream_id)
     last = [] if head is None else state.ranges_from(stream_id, head.committed_end - 1, 1)
-    if head is None or not last:
+    if head is None or not last or offset < visible_start(state, stream_id):
         return None
     is_committed = isolation is Isolation.READ_COMMITTED
     sources: set[ObjectId] = set()
@@ -45,8 +46,9 @@ async def read_as_replica(
             reader.check_sources(sources)
     except (NotFound, BucketDenied, BucketUnavailable, Corrupt, Refused, Retry):
         return None
-    stable = limit if is_committed else Offset(-1)
-    return ReadResult(segments, size, head.committed_end, stable, head.start_offset, aborted, sources=sources)
+    stable, start = limit if is_committed else Offset(-1), visible_start(state, stream_id)
+    result = ReadResult(segments, size, head.committed_end, stable, start, aborted, sources=sources)
+    return result if start <= offset else None
 
 
 def refreshed_as_replica(
@@ -56,7 +58,7 @@ def refreshed_as_replica(
 
     The last stable offset stays: a newer value would need another read, and an older value is safe.
     """
-    head = state.stream_head(stream_id)
-    if head is None or offset < head.start_offset or not reader.are_live(earlier.sources):
+    head, start = state.stream_head(stream_id), visible_start(state, stream_id)
+    if head is None or offset < start or not reader.are_live(earlier.sources):
         return None
-    return replace(earlier, high_watermark=head.committed_end, log_start_offset=head.start_offset)
+    return replace(earlier, high_watermark=head.committed_end, log_start_offset=start)

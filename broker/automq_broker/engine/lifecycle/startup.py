@@ -123,6 +123,7 @@ def _start_work(engine: Engine, recovered_batches: int) -> RunningEngine:
         supervisor.start("release of taken streams", release_taken_streams(engine, engine.appender.durable_lsn)),
         supervisor.start("retention", engine.retention.run()),
         supervisor.start("compaction", engine.compactor.run()),
+        supervisor.start("expiry of hidden records", engine.hidden_records.run()),
         supervisor.start("erasure in objects", engine.object_eraser.run()),
         supervisor.start("compaction by key", engine.cleaner.run()),
         supervisor.start("compaction of internal topics", engine.internal_cleaner.run()),

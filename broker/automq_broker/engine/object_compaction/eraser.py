@@ -4,6 +4,8 @@ The metadata does not say when an object's first record was deleted. The eraser 
 or the last scan that found the object without deleted records, whichever is later. A restarted broker takes the time of
 that scan from the keyspace `ERASED_UNTIL`. So a restart can only bring a rewrite forward, and never to a time at which
 the object itself is younger than the usual wait.
+
+The deadline of hidden records counts from their hiding. So while there are any, a scan counts as that old.
 """
 
 import asyncio
@@ -21,6 +23,7 @@ from automq_broker.engine.txn_index.index import has_transactions
 from automq_broker.kernel.errors import NotMine, Retry
 from automq_broker.kernel.ids import NodeId, ObjectId, Offset, StreamId
 from automq_broker.kernel.steps import Steps
+from automq_broker.metadata import hidden
 from automq_broker.metadata.commands import CATCH_UP
 from automq_broker.metadata.keyspaces import ERASED_UNTIL, LAST_ERASURE
 from automq_broker.metadata.rows import NO_NODE, NodeStatus, StreamRow
@@ -100,6 +103,11 @@ class ObjectEraser:
     def wait_ms(self) -> int:
         """How long an object with deleted records waits for its rewrite."""
         return self.deadline_ms - self.delete_delay_ms - self.deadline_ms // _RESERVE_SHARE
+
+    @property
+    def hidden_ms_max(self) -> int:
+        """How long removed records may stay hidden, so that their objects can still be rewritten in time."""
+        return self.wait_ms - self.deadline_ms // _RESERVE_SHARE
 
     @property
     def requested_ms(self) -> int:
@@ -192,6 +200,7 @@ class ObjectEraser:
         began_ms = self._clock.now_ms()
         await self._metadata.submit(CATCH_UP)  # SAFETY: the scan must see every deletion before `began_ms`
         state = self._metadata.state
+        clean_ms = await run_sliced(hidden.earliest_ms(state, began_ms))  # ORDER: before the scan, as they may expire
         # An object that a restore point has pinned counts only once it is unpinned. Its writer is then NO_NODE.
         writers = set(filter(self._is_responsible_for, map(NodeId, (*state.nodes, *state.range_counts, NO_NODE))))
         scan = await self._finder.scan(writers.__contains__)
@@ -199,8 +208,9 @@ class ObjectEraser:
         dead = known | await self._finder.uncut(scan.starts, known)
         floors_ms = {writer: self._floor_ms(writer, began_ms) for writer in writers}
         since_ms, waiting, erased_ms = await run_sliced(self._dated(scan, dead, floors_ms, began_ms))
+        erased_ms = {writer: min(time_ms, clean_ms) for writer, time_ms in erased_ms.items()}
         newest_first = sorted(since_ms, key=since_ms.__getitem__, reverse=True)
-        self._since_ms, self._newest_first, self._scanned_ms = since_ms, newest_first, dict.fromkeys(writers, began_ms)
+        self._since_ms, self._newest_first, self._scanned_ms = since_ms, newest_first, dict.fromkeys(writers, clean_ms)
         await self._store(erased_ms)
         return sorted(waiting)
 

@@ -28,7 +28,7 @@ from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.log.batch_validation import LogSettings
 from automq_broker.log.partition import PartitionLog
 from automq_broker.log.producer_budget import ProducerBudget
-from automq_broker.metadata import copies, durability, features, links, restored, trash
+from automq_broker.metadata import copies, durability, features, hidden, links, restored, trash
 from automq_broker.metadata import records as meta_records
 from automq_broker.metadata.commands import CloseStream, Opened, OpenStream
 from automq_broker.metadata.keyspace import is_keyspace
@@ -114,6 +114,11 @@ class OpenPartitions:
         self.by_stream: dict[StreamId, Partition] = {}
         self.copied: dict[StreamId, Partition] = {}
         self.has_had_copied = asyncio.Event()
+        self.with_hidden: dict[StreamId, Partition] = {}
+        """The partitions that have hidden records."""
+        self.has_hidden_changed = asyncio.Event()
+        self.compacted_while_empty: set[StreamId] = set()
+        """The partitions that had no record when their topic became compacted."""
 
     def on_opened(self, callback: Callable[[Partition], None], *, also_withdrawn: bool = False) -> None:
         """Register a callback for every partition that is announced from now on. Callbacks run in registration order."""
@@ -217,8 +222,9 @@ class OpenPartitions:
                 case meta_records.ConfigsChanged(resource_type=ResourceType.BROKER, resource_name=name):
                     if not is_keyspace(name):
                         self._all_dirty = True
+                    self._follow_starts(hidden.changed_streams(record))
                 case meta_records.StartAdvanced():
-                    self._advance_start(StreamId(record.stream_id), Offset(record.start_offset))
+                    self._follow_starts((record.stream_id,))
                 case _:
                     continue
         if self._dirty or self._all_dirty:
@@ -287,7 +293,7 @@ class OpenPartitions:
             if stream is None:
                 self.stop_serving(self.by_stream[stream_id])
             else:
-                self._advance_start(stream_id, stream.start_offset)
+                self._follow_starts((stream_id,))
                 partition = self.by_stream[stream_id]
                 self._follow_trash(stream.topic_id, [partition])
                 self._follow_link(partition.topic, [partition])
@@ -403,7 +409,7 @@ class OpenPartitions:
             for row in topic.partitions:
                 partition = self.by_stream.get(row.stream_id)
                 if partition is not None:
-                    partition.log.configure(settings)
+                    self._configure(partition, settings)
                     self._compare_owner(partition, row, is_copied=is_copied)
                 elif not self._is_stopping and self._may_open(topic, row):
                     missing.append((topic, row.index, row.stream_id))
@@ -417,6 +423,13 @@ class OpenPartitions:
                 yield _CALLBACKS_COST
             self._on_deleted()
         return missing
+
+    def _configure(self, partition: Partition, settings: LogSettings) -> None:
+        if not settings.is_compacted:
+            self.compacted_while_empty.discard(partition.stream_id)
+        elif not partition.log.end_offset:
+            self.compacted_while_empty.add(partition.stream_id)
+        partition.log.configure(settings)
 
     def _compare_owner(self, partition: Partition, row: PartitionRow, *, is_copied: bool) -> None:
         must_reopen = partition.is_copied != is_copied and partition.takes_markers
@@ -516,6 +529,8 @@ class OpenPartitions:
         self._follow_link(partition.topic, [partition])
         self.by_stream[stream.stream_id] = partition
         self.by_name[topic.name, index] = partition
+        self._configure(partition, log.settings)
+        self._follow_starts((stream.stream_id,))
         return partition
 
     def announce_all(self) -> None:
@@ -546,6 +561,8 @@ class OpenPartitions:
         self.unwanted.pop(partition.stream_id, None)
         self._reopening.discard(partition.stream_id)
         self.copied.pop(partition.stream_id, None)
+        self.with_hidden.pop(partition.stream_id, None)
+        self.compacted_while_empty.discard(partition.stream_id)
         del self.by_stream[partition.stream_id]
         self._has_less_leaving.set()
         self._remove_name(partition)
@@ -565,11 +582,18 @@ class OpenPartitions:
             if self._node_id in (head.assigned, head.owner) or stream_id in self.by_stream:
                 self._dirty[head.topic_id] = None
 
-    def _advance_start(self, stream_id: StreamId, start_offset: Offset) -> None:
-        """Apply a new log start offset, unless the partition has moved: the new leader may delete beyond this log's end."""
-        partition, head = self.by_stream.get(stream_id), self._metadata.state.stream_head(stream_id)
-        if partition is None or head is None:
-            return
-        if head.owner == self._node_id and head.epoch == partition.stream_epoch:
-            partition.log.advance_start(start_offset)
-            self._cache.drop_below(stream_id, start_offset)
+    def _follow_starts(self, stream_ids: Iterable[int]) -> None:
+        """Apply the visible starts, unless a partition has moved: its new leader may delete beyond this log's end."""
+        state = self._metadata.state
+        for partition in self._partitions_of(stream_ids):
+            stream_id, stream = partition.stream_id, state.streams.get(partition.stream_id)
+            if stream is None or stream.epoch != partition.stream_epoch or stream.owner != self._node_id:
+                continue
+            offsets = hidden.offsets_of(state, stream_id)
+            if partition.log.advance_start(start := Offset(offsets.stop)):
+                self._cache.drop_below(stream_id, start)
+            partition.log.lower_start(start)
+            self.with_hidden.pop(stream_id, None)
+            if offsets:
+                self.with_hidden[stream_id] = partition
+                self.has_hidden_changed.set()

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
 from automq_broker.engine.partition import Partition
+from automq_broker.engine.retention.hidden_records import HiddenRecords
 from automq_broker.engine.upload.uploader import Uploader
 from automq_broker.kernel.errors import ClientFault, Retry
 from automq_broker.kernel.ids import Offset, StreamId
@@ -32,12 +33,14 @@ class RecordDeleter:
         *,
         metadata: Metadata,
         uploader: Uploader,
+        hidden_records: HiddenRecords,
         keep_producers: Callable[[Partition, Offset], Awaitable[None]],
         clock: Clock,
         start_task: Callable[[str, Coroutine[Any, Any, Any]], asyncio.Task[Any]],
     ) -> None:
         self._metadata = metadata
         self._uploader = uploader
+        self._hidden_records = hidden_records
         self._keep_producers = keep_producers
         self._clock = clock
         self._start_task = start_task
@@ -58,12 +61,14 @@ class RecordDeleter:
         self._is_resumed.set()
 
     async def advance_start(
-        self, partition: Partition, start_offset: Offset, *, stored_end: Offset | None = None
+        self, partition: Partition, start_offset: Offset, *, stored_end: Offset | None = None, may_hide: bool = False
     ) -> None:
         """Durably delete all records below `start_offset`. Those above the committed end are uploaded first.
 
         ORDER: so are the records below `stored_end` (at most the high watermark), if they supersede the deleted
         records.
+
+        With `may_hide`, they are only hidden for the trash's time, unless the topic skips the trash.
 
         Raises ClientFault: OFFSET_OUT_OF_RANGE beyond the high watermark, REQUEST_TIMED_OUT if the producer state
         cannot be preserved in the bucket or no controller responds, and NOT_LEADER_OR_FOLLOWER if the partition moves
@@ -84,9 +89,12 @@ class RecordDeleter:
                     await self.upload_with_others(stream_id)
             except TimeoutError:
                 timeout_s = _LATE_S
-                await self.advance_start(partition, head.committed_end)
-        await self._keep_producers(partition, start_offset)
-        command = AdvanceStart(stream_id=stream_id, start_offset=start_offset, now_ms=self._clock.now_ms())
+                await self.advance_start(partition, head.committed_end, may_hide=may_hide)
+        if may_hide and (until_ms := self._hidden_records.until_ms(partition)) is not None:
+            command = self._hidden_records.hiding(partition, start_offset, until_ms)
+        else:
+            await self._keep_producers(partition, start_offset)
+            command = AdvanceStart(stream_id=stream_id, start_offset=start_offset, now_ms=self._clock.now_ms())
         try:
             await self._metadata.submit(command)
         except Retry as late:

@@ -16,10 +16,10 @@ from automq_broker.contract.admin.restore import TopicExpiry
 from automq_broker.engine.remote.reader import ColdReader
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.kernel.ids import Offset, StreamId
-from automq_broker.metadata import links
+from automq_broker.metadata import hidden, links
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.object_plans.metadata_views import RangeView, is_cleaned_out
-from automq_broker.object_plans.retention import OFF, Limits, Piece, judge
+from automq_broker.object_plans.retention import Limits, Piece, judge
 from automq_broker.ports import Clock, Metadata, NotFound
 
 _READS_AT_ONCE: Final = 16
@@ -61,7 +61,7 @@ class ExpiryForecast:
             policy = self._config_of(topic, "cleanup.policy").split(",")
             found[name] = TopicExpiry(topic=name, records=0, is_compacted="compact" in policy)
             limits = Limits.of(partial(self._config_of, topic))
-            if "delete" in policy and not limits.retention_ms == limits.retention_bytes == OFF:
+            if not limits.is_off:
                 streams += ((name, each.stream_id, limits) for each in topic.partitions)
         for first in range(0, len(streams), _READS_AT_ONCE):
             some = streams[first : first + _READS_AT_ONCE]
@@ -73,11 +73,12 @@ class ExpiryForecast:
         return list(found.values())
 
     async def _expired(self, stream_id: StreamId, limits: Limits) -> int:
-        """Return the number of offsets by which the stream's start would advance."""
+        """Return the number of offsets by which the stream's visible start would advance."""
         state = self._metadata.state
         stream = state.stream(stream_id)
         if stream is None or not stream.ranges:
             return 0
+        visible = hidden.visible_start(state, stream_id)
         ranges: Sequence[RangeView] = list(filterfalse(is_cleaned_out, stream.ranges))
         excess_bytes = state.stored_bytes(stream_id) - limits.retention_bytes
         verdict = judge(self._pieces(ranges), limits, now_ms=self._now_ms, excess_bytes=excess_bytes)
@@ -86,11 +87,11 @@ class ExpiryForecast:
         if place < len(ranges):  # the metadata has only the newest timestamp of a range, which may span months
             blocks = await self._blocks(ranges[place], start)
             if blocks is None:
-                return ranges[place].end - stream.start_offset
+                return max(0, ranges[place].end - visible)
             excess_bytes = verdict.excess_bytes - ranges[place].length + sum(each.size_bytes for each in blocks)
             pieces = chain(blocks, self._pieces(ranges[place + 1 :]))
             start = judge(pieces, limits, now_ms=self._now_ms, excess_bytes=excess_bytes).start or start
-        return start - stream.start_offset
+        return max(0, start - visible)
 
     async def _blocks(self, span: RangeView, start: Offset) -> list[Piece] | None:
         """Return the blocks of a range from `start` on, or None if they are unknown."""

@@ -10,22 +10,20 @@ without existing. A client metrics subscription consists only of its configs.
 Unlike in Kafka, a topic also has `automq.durability` and the read-only `automq.durability.effective`,
 `automq.durability.copies`, `automq.durability.followers` and `automq.durability.partitions.pending`, if a durability
 was chosen or the request names them. A restored topic has the read-only `automq.retention.hold`. The topic resource
-`trash:`, alone in a request, lists the trash, `durability:NAME` has a topic's durability entries, `hold:NAME` says what
-the release of a hold would delete, and `gaps:NAME` up to where compaction has removed records.
+`trash:`, alone in a request, lists the trash. Other names with a colon describe holds, removed records and the like.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Mapping
 from functools import cached_property
 
-from automq_broker.contract import durability_report, tables
+from automq_broker.contract import tables
 from automq_broker.contract.config_rows import ConfigRow, ConfigSource, ConfigType
-from automq_broker.contract.hold_resource import PREFIX as HOLD_PREFIX
 from automq_broker.contract.restore import CLUSTER_HOLD_ENTRY, RELEASE_COMMAND, Hold
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.contract.trash_resource import PREFIX as TRASH_PREFIX
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, group_named, topic_named
 from automq_broker.handlers.common.config_entries import group_rows, topic_config_names, topic_row, topic_rows
-from automq_broker.handlers.configs import durability_entries, gaps_resource, hold_resource, trash_resource
+from automq_broker.handlers.configs import special_resources, trash_resource
 from automq_broker.handlers.configs.durability_entries import DurabilityEntries, durability_row
 from automq_broker.handlers.configs.trash_resource import is_only_for
 from automq_broker.handlers.context import RequestContext
@@ -78,17 +76,13 @@ def handle(
     request: DescribeConfigsRequest, context: RequestContext
 ) -> Steps[DescribeConfigsResponse] | Awaitable[DescribeConfigsResponse]:
     """Return one result per resource. An error for one resource does not affect the others."""
-    if is_only_for(HOLD_PREFIX, request):
-        return _describe_special(hold_resource.entries, request, context)
-    if is_only_for(tables.GAPS_PREFIX, request):
-        return _describe_special(gaps_resource.entries, request, context)
-    if is_only_for(durability_report.PREFIX, request):
-        return _describe_special(durability_entries.entries, request, context)
+    if entries := special_resources.find(special_resources.DESCRIBED, request):
+        return _describe_special(entries, request, context)
     return _describe(request, context)
 
 
 async def _describe_special(
-    entries: Callable[[str, RequestContext], Awaitable[list[ConfigRow]]],
+    entries: special_resources.Entries,
     request: DescribeConfigsRequest,
     context: RequestContext,
 ) -> DescribeConfigsResponse:

@@ -9,7 +9,7 @@ from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.contract.hold_resource import EXPIRY, PREFIX, SET_HOLD
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.handlers.authorization import Operation, check_topic
-from automq_broker.handlers.configs.trash_resource import read_only_row
+from automq_broker.handlers.configs.trash_resource import only_entry, read_only_row
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.metadata.commands import SetConfigs
@@ -17,7 +17,6 @@ from automq_broker.metadata.rows import ResourceType
 from automq_broker.wire.apis.k44_incremental_alter_configs import IncrementalAlterConfigsRequest
 from automq_broker.wire.codes import ErrorCode
 
-_SET: Final = 0
 _READS_S: Final = 5.0
 
 
@@ -34,11 +33,7 @@ async def entries(resource_name: str, context: RequestContext) -> list[ConfigRow
 async def act(request: IncrementalAlterConfigsRequest, context: RequestContext) -> None:
     """Set a topic's hold, unless it has one. Raises ClientFault."""
     (resource,) = request.resources
-    if [(each.name, each.config_operation) for each in resource.configs[:2]] != [
-        (SET_HOLD, _SET)
-    ] or request.validate_only:
-        message = f"A request for a hold sets only {SET_HOLD}, and does not support validate_only."
-        raise ClientFault(ErrorCode.INVALID_REQUEST, message)
+    only_entry(request, [SET_HOLD])
     name, services = resource.resource_name.removeprefix(PREFIX), context.services
     check_topic(Operation.ALTER_CONFIGS, name, context)
     await services.catch_up()

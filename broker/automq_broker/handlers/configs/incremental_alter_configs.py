@@ -7,19 +7,14 @@ operations are 0 (set), 1 (delete), 2 (append) and 3 (subtract); the last two ne
 Differences from Kafka: a broker's only logger is `root`. Setting its level sets that broker's dynamic config
 `automq.log.level`, which lasts across restarts until it is deleted. TRACE means DEBUG, and FATAL means ERROR.
 The topic resource `trash:NAME`, alone in a request, restores or purges a topic, or releases its hold.
-`hold:NAME` sets a hold.
+`hold:NAME` sets a hold, and `removed:NAME` undeletes or purges records.
 """
 
-from collections.abc import Awaitable, Callable
-
 from automq_broker.contract.config_rows import ConfigRow, ConfigType
-from automq_broker.contract.hold_resource import PREFIX as HOLD_PREFIX
-from automq_broker.contract.trash_resource import PREFIX as TRASH_PREFIX
 from automq_broker.handlers.authorization import Operation
 from automq_broker.handlers.common.config_entries import topic_config_names, topic_row
-from automq_broker.handlers.configs import config_changes, hold_resource, trash_resource
+from automq_broker.handlers.configs import config_changes, special_resources
 from automq_broker.handlers.configs.describe_configs import BROKER_LOGGER, LOG_LEVEL, ROOT_LOGGER, check_rights, rows_of
-from automq_broker.handlers.configs.trash_resource import is_only_for
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.metadata.configs.topic import plain
@@ -47,16 +42,14 @@ _LOG_LEVELS = {
 
 async def handle(request: IncrementalAlterConfigsRequest, context: RequestContext) -> IncrementalAlterConfigsResponse:
     """Change each resource independently: either all of its keys change or none."""
-    if is_only_for(TRASH_PREFIX, request):
-        return IncrementalAlterConfigsResponse(responses=[await _act(trash_resource.act, request, context)])
-    if is_only_for(HOLD_PREFIX, request):
-        return IncrementalAlterConfigsResponse(responses=[await _act(hold_resource.act, request, context)])
+    if action := special_resources.find(special_resources.ALTERED, request):
+        return IncrementalAlterConfigsResponse(responses=[await _act(action, request, context)])
     rows = await config_changes.alter_each(request, AlterConfigsResourceResponse, _change, _reads_configs, context)
     return IncrementalAlterConfigsResponse(responses=rows)
 
 
 async def _act(
-    action: Callable[[IncrementalAlterConfigsRequest, RequestContext], Awaitable[None]],
+    action: special_resources.Action,
     request: IncrementalAlterConfigsRequest,
     context: RequestContext,
 ) -> AlterConfigsResourceResponse:

@@ -5,6 +5,7 @@ Another name also needs Delete on the old one, because its owner loses the topic
 A purge needs Delete, and the release of a hold AlterConfigs.
 """
 
+from collections.abc import Collection
 from typing import Any, TypeVar
 from uuid import UUID
 
@@ -79,13 +80,19 @@ def read_only_row(name: str, value: str, doc: str = "") -> ConfigRow:
     )
 
 
+def only_entry(request: IncrementalAlterConfigsRequest, actions: Collection[str]) -> tuple[str, str]:
+    """Return the action and the value of a request for a special resource. Raises ClientFault unless it sets just one."""
+    (resource,) = request.resources
+    entry = resource.configs[0] if len(resource.configs) == 1 else None
+    if entry is None or entry.name not in actions or entry.config_operation != _SET or request.validate_only:
+        message = f"A request for this resource sets one of {', '.join(actions)}, and does not support validate_only."
+        raise ClientFault(ErrorCode.INVALID_REQUEST, message)
+    return entry.name, entry.value or ""
+
+
 async def act(request: IncrementalAlterConfigsRequest, context: RequestContext) -> None:
     """Carry out the one action of a request for a trash resource. Raises ClientFault."""
-    (resource,) = request.resources
-    work = _ACTIONS.get(resource.configs[0].name) if len(resource.configs) == 1 else None
-    if work is None or resource.configs[0].config_operation != _SET or request.validate_only:
-        message = f"A request for the trash sets one of {', '.join(_ACTIONS)}, and does not support validate_only."
-        raise ClientFault(ErrorCode.INVALID_REQUEST, message)
+    action, value = only_entry(request, _ACTIONS)
     services = context.services
     actions = TrashActions(
         metadata=services.metadata,
@@ -95,14 +102,14 @@ async def act(request: IncrementalAlterConfigsRequest, context: RequestContext) 
         broker_configs=services.broker_configs,
         audit=context.log_change,
     )
-    await work(actions, resource.resource_name.removeprefix(PREFIX), resource.configs[0].value or "", context)
+    await _ACTIONS[action](actions, request.resources[0].resource_name.removeprefix(PREFIX), value, context)
 
 
 async def _restore(actions: TrashActions, old_name: str, value: str, context: RequestContext) -> None:
     request = _parsed(RestoreRequest, value)
     name = request.name or old_name
-    _require(Operation.READ, old_name, context.allows(Operation.READ, topic_named(old_name)))
-    _require(Operation.CREATE, name, may_create_topic(name, context))
+    require(Operation.READ, old_name, context.allows(Operation.READ, topic_named(old_name)))
+    require(Operation.CREATE, name, may_create_topic(name, context))
     if name != old_name:
         _require_delete(old_name, context)
     if request.swap:
@@ -121,7 +128,7 @@ async def _purge(actions: TrashActions, name: str, value: str, context: RequestC
 
 
 async def _release(actions: TrashActions, name: str, _: str, context: RequestContext) -> None:
-    _require(Operation.ALTER_CONFIGS, name, context.allows(Operation.ALTER_CONFIGS, topic_named(name)))
+    require(Operation.ALTER_CONFIGS, name, context.allows(Operation.ALTER_CONFIGS, topic_named(name)))
     await context.services.catch_up()
     topic_id = context.services.metadata.state.topic_ids.get(name)
     if topic_id is None:
@@ -146,7 +153,8 @@ async def _partitions_in_trash(request: RestoreRequest | PurgeRequest, name: str
     return len(state.stored_topics[request.topic_id].streams)
 
 
-def _require(operation: Operation, name: str, is_allowed: bool) -> None:
+def require(operation: Operation, name: str, is_allowed: bool) -> None:
+    """Raise ClientFault with a message that names the missing permission, unless it `is_allowed`."""
     if not is_allowed:
         raise ClientFault(
             ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{operation.name} on the topic '{name[:249]}' is not allowed"
@@ -156,7 +164,7 @@ def _require(operation: Operation, name: str, is_allowed: bool) -> None:
 def _require_delete(name: str, context: RequestContext) -> None:
     """As in DeleteTopics, Delete on the cluster is enough."""
     on_cluster = context.would_allow(Operation.DELETE, THE_CLUSTER)
-    _require(Operation.DELETE, name, on_cluster or context.allows(Operation.DELETE, topic_named(name)))
+    require(Operation.DELETE, name, on_cluster or context.allows(Operation.DELETE, topic_named(name)))
 
 
 def _parsed(model: type[Q], value: str) -> Q:

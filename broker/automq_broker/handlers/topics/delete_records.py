@@ -4,7 +4,8 @@ Checks: offset -1 means the high watermark, and an offset above it gets OFFSET_O
 policy is `compact` gets POLICY_VIOLATION, and an internal topic gets INVALID_TOPIC_EXCEPTION.
 
 The response is sent when the new log start offset is durable in the metadata. Records below it that are not in the
-bucket yet are uploaded first. A timeout below 5 s counts as 5 s.
+bucket yet are uploaded first. A timeout below 5 s counts as 5 s. `automq topic undelete` brings the records back within the
+trash's time.
 
 Differences from Kafka: if a lost object prevents a partition of `__consumer_offsets` from loading, this request makes
 its groups continue without that object, keeping all state that can still be read (`automq group accept-loss`). The same
@@ -91,7 +92,7 @@ async def _delete(
             async with asyncio.timeout(timeout_s), permits:
                 if not partition.is_open:
                     raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-                await engine.trimmer.advance_start(partition, end)
+                await engine.trimmer.advance_start(partition, end, may_hide=True)
         # The local log of a partition that has moved is not updated
         row.low_watermark = max(end, partition.log.start_offset)
         if row.low_watermark > start:

@@ -2,7 +2,7 @@
 
 from automq_broker.kernel.errors import ClientFault, NotMine
 from automq_broker.kernel.ids import Offset, StreamEpoch, StreamId
-from automq_broker.metadata import copies, trash
+from automq_broker.metadata import copies, hidden, trash
 from automq_broker.metadata.commands import AdvanceStart, CloseStream, CommitRefused, Opened, OpenStream
 from automq_broker.metadata.control import nodes, reassignment
 from automq_broker.metadata.decision import Decision
@@ -76,17 +76,28 @@ def close_stream(state: StateTables, command: CloseStream) -> Decision[None]:
 
 
 def advance_start(state: StateTables, command: AdvanceStart) -> Decision[None]:
-    """Raise the start offset; it never falls and never passes the committed end."""
+    """Raise the stored start offset; it never falls and never passes the committed end."""
+    stream = committed_up_to(state, command)
+    if command.start_offset <= stream.start_offset:
+        return Decision((), None)
+    record = StartAdvanced(stream_id=stream.stream_id, start_offset=command.start_offset, since_ms=command.now_ms)
+    steps = hidden.steps_of(state, stream)
+    if (left := tuple(step for step in steps if step.offset > command.start_offset)) == steps:
+        return Decision((record,), None)
+    keyspace = hidden.keyspace_of(state.stored_topics[stream.topic_id])
+    change = keyspace.record({stream.stream_id: left}) if left else keyspace.record(deletes=[stream.stream_id])
+    return Decision((record, change), None)
+
+
+def committed_up_to(state: StateTables, command: AdvanceStart) -> Stream:
+    """Return the command's stream. Raises ClientFault unless its new start offset is committed."""
     stream = _stream(state, command.stream_id)
     if command.start_offset > stream.committed_end:
         raise ClientFault(
             ErrorCode.OFFSET_OUT_OF_RANGE,
             f"Stream {stream.stream_id} is committed up to {stream.committed_end}, not {command.start_offset}.",
         )
-    if command.start_offset <= stream.start_offset:
-        return Decision((), None)
-    record = StartAdvanced(stream_id=stream.stream_id, start_offset=command.start_offset, since_ms=command.now_ms)
-    return Decision((record,), None)
+    return stream
 
 
 def _stream(state: StateTables, stream_id: StreamId) -> Stream:

@@ -19,6 +19,8 @@ from automq_broker.kernel.ids import NodeId, StreamId
 from automq_broker.metadata import (
     deletion_protection,
     durability,
+    features,
+    former_configs,
     links,
     schemas_topic,
     topic_policies,
@@ -245,11 +247,12 @@ def set_configs(state: StateTables, command: SetConfigs) -> Decision[None]:
                 ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{command.resource_name}' does not exist."
             )
         kept = {name: value for name, value in present.items() if name not in command.deletes}
+        after = {**kept, **command.upserts}
         visible = [name for name in command.upserts if not is_hidden_config(name)]
-        topic_configs.validate({**kept, **command.upserts}, only=visible)
-        schemas_topic.check_layout(state, command.resource_name, 1, {**kept, **command.upserts})
+        topic_configs.validate(after, only=visible)
+        schemas_topic.check_layout(state, command.resource_name, 1, after)
         _check_replicas(command.upserts.get(REPLICATION_CONFIG, "1"))
-        topic_policies.check_config_change(state, command.resource_name, {**kept, **command.upserts})
+        topic_policies.check_config_change(state, command.resource_name, after)
     upserts = {name: value for name, value in command.upserts.items() if present.get(name) != value}
     deletes = tuple(name for name in command.deletes if name in present and name not in command.upserts)
     durability.check_configs(state, kind, command.resource_name, upserts)
@@ -258,6 +261,8 @@ def set_configs(state: StateTables, command: SetConfigs) -> Decision[None]:
         schemas_topic.check_validation(command.resource_name, upserts)
     if not upserts and not deletes:
         return Decision((), None)
+    if kind is ResourceType.TOPIC and features.has_undo(state):
+        upserts |= former_configs.after_change(present, after, command.now_ms, trash.cluster_retention_ms(state))
     record = ConfigsChanged(
         resource_type=kind, resource_name=command.resource_name, upserts=_flat(upserts), deletes=deletes
     )

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from automq_broker.kernel.errors import AutomqError, ClientFault, Corrupt, Fenced, NotMine, Refused, Retry
 from automq_broker.kernel.ids import NodeId, ObjectId, Offset, StreamEpoch, StreamId
-from automq_broker.metadata import commands, copies, json_rows, links, points, trash
+from automq_broker.metadata import commands, copies, hidden, json_rows, links, points, trash
 from automq_broker.metadata.commands import Command, CommitRefused
 from automq_broker.metadata.records import RANGE_COLUMNS, flatten, join_endpoints, split_endpoints
 from automq_broker.metadata.rows import Endpoint, ObjectRow, PartitionRow, RangeRow, TopicRow
@@ -82,6 +82,10 @@ _COMMANDS: Final[tuple[tuple[int, type, str], ...]] = (
     (44, copies.GrantCopyTakeover, "leader_id:q leader_epoch:q number:q"),
     (45, copies.CloseFromCopy, "node_id:q broker_epoch:q leader_id:q leader_epoch:q number:q epochs:x ends:x objects:O"),
     (46, copies.ClearTakenStreams, "node_id:q broker_epoch:q"),
+    (47, hidden.HideRecords, "stream_id:q start_offset:q now_ms:q undeletions:q until_ms:q"),
+    (48, hidden.ExpireHidden, "stream_id:q start_offset:q now_ms:q undeletions:q"),
+    (49, hidden.UndeleteRecords, "now_ms:q since_ms:q sets_hold:? topic_id:u"),
+    (50, hidden.PurgeHidden, "now_ms:q topic_id:u"),
 )  # fmt: skip
 """(kind, class, fields in byte order).
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.ids import StreamEpoch, StreamId
-from automq_broker.metadata import durability, json_rows, keyspaces, links, restored
+from automq_broker.metadata import durability, hidden, json_rows, keyspaces, links, restored
 from automq_broker.metadata.control import producer_ids
 from automq_broker.metadata.invariants import findings
 from automq_broker.metadata.keyspaces import RestoreOrigin
@@ -122,6 +122,7 @@ def build(point: State, origin: RestoreOrigin, topics: Collection[TopicRow], obj
         trash={topic.topic_id: point.trash[topic.topic_id] for topic in topics if topic.topic_id in point.trash},
     )
     state.config_rows.update(_kept_configs(point, _OF_THE_SOURCE if origin.links else _OF_THE_SOURCE | _OF_LINKS))
+    hidden.fit_to_streams(state)
     for record in _first_records(point, state, origin):
         state.replay(record)
     if broken := findings(state):

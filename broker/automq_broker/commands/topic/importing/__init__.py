@@ -1,0 +1,5 @@
+"""`automq topic import`."""
+
+import click
+
+command = click.Command("import")

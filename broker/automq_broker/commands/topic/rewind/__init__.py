@@ -1,0 +1,5 @@
+"""`automq topic rewind`."""
+
+import click
+
+command = click.Command("rewind")

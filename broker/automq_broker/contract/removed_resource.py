@@ -1,0 +1,54 @@
+"""How Kafka clients reach removed records: through the topic resource `removed:NAME` of the config APIs, alone in a request.
+
+- DescribeConfigs returns one entry, named like the topic, with its `RemovedRecords` as JSON. `removed:NAME:MS` counts only
+  what was removed from that time on. `removed:` has an empty entry for each topic with removed records.
+- IncrementalAlterConfigs sets one entry, UNDELETE or PURGE.
+
+Apache Kafka and older brokers refuse both with INVALID_TOPIC_EXCEPTION.
+"""
+
+from typing import Final
+
+from pydantic import Field
+
+from automq_broker.contract.admin.values import Answer
+
+PREFIX: Final = "removed:"
+
+UNDELETE: Final = "undelete"
+"""The entry that brings records back. Its value is a time in ms; what was removed earlier stays removed."""
+PURGE: Final = "purge"
+"""The entry that deletes the removed records for good. Its value is ignored."""
+
+CLIENT_ADVICE: Final = (
+    "No group was moved. Share groups and standbys do not get these records again; copy the topic to a standby anew."
+)
+
+
+class RemovedOffsets(Answer):
+    """The offsets of one partition that can be brought back, from `start_offset` up to, but without, `end_offset`."""
+
+    partition: int
+    start_offset: int
+    end_offset: int
+
+
+class RemovedRecords(Answer):
+    """What retention and DeleteRecords have removed from a topic, and `automq topic undelete` can bring back."""
+
+    topic: str
+    partitions: tuple[RemovedOffsets, ...] = ()
+    size_bytes: int = Field(default=0, description="An estimate.")
+    removed_ms: int | None = Field(default=None, description="When the first of the records were removed.")
+    deadline_ms: int | None = Field(default=None, description="When the first of them are deleted for good.")
+    former_configs: dict[str, str] = Field(
+        default={}, description="The values before a recent change that still makes retention remove more."
+    )
+    compacted_from_ms: int | None = Field(
+        default=None, description="When compaction begins, if the topic has recently become compacted."
+    )
+
+    @property
+    def records_max(self) -> int:
+        """The number of offsets, of which transaction markers and compaction may have taken some."""
+        return sum(each.end_offset - each.start_offset for each in self.partitions)
