@@ -18,6 +18,7 @@ from sim.run import Outcome, Run
 from sim.trace import Trace
 from sim.transactions.run import TransactionRun
 from sim.trash.run import ClusterTrashRun, StandaloneTrashRun
+from sim.undelete import ClusterUndeleteRun, StandaloneUndeleteRun
 from sim.world import World
 
 _RUNS = {
@@ -28,6 +29,7 @@ _RUNS = {
     "points": PointsRun,
     "pools": PoolsRun,
     "trash": ClusterTrashRun,
+    "undelete": ClusterUndeleteRun,
     "copies": CopiesRun,
     "copies transactions": CopiedTransactionsRun,
     "copies groups": CopiedGroupsRun,
@@ -66,4 +68,6 @@ async def _outcome(options: Options, trace: Trace, world_of: Any) -> Outcome:
         return outcome
     if options.workload == "trash":
         return await StandaloneTrashRun(options, trace).outcome()
+    if options.workload == "undelete":
+        return await StandaloneUndeleteRun(options, trace).outcome()
     return await Run(options, trace, world_of).outcome()

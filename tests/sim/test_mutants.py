@@ -557,6 +557,21 @@ MUTANTS = {
     "a strict topic that continues with one copy": _with_copies(
         ("S5",), 8, Edit("engine/copies/leader.py", "        return is_regional or (", "        return False and (")
     ),
+    "a lowered retention that deletes at once": Mutant(
+        (Edit("engine/retention/enforcer.py", "        if now.hides_until_ms is not None:", "        if False:"),),
+        ("U1",),
+        workload="undelete",
+    ),
+    "a new leader that serves hidden records": Mutant(
+        (Edit("engine/partitions/manager.py", "        self._follow_starts((stream.stream_id,))\n", ""),),
+        ("U2",),
+        workload="undelete",
+    ),
+    "an undeletion that leaders ignore": Mutant(
+        (Edit("engine/partitions/manager.py", "            partition.log.lower_start(start)\n", ""),),
+        ("U2",),
+        workload="undelete",
+    ),
     "a volume that is given up before the follower's takeover": _with_copies(
         ("S3",),
         15,

@@ -34,6 +34,7 @@ Examples:
 @click.option("--links", is_flag=True, help="Simulate a link and its promotion. Requires several brokers.")
 @click.option("--pools", is_flag=True, help="Simulate zonal and regional topics. Requires several brokers.")
 @click.option("--trash", is_flag=True, help="Simulate topics that are deleted, restored and purged.")
+@click.option("--undelete", is_flag=True, help="Simulate records that are removed and undeleted.")
 @click.option("--points", is_flag=True, help="Simulate restore points. Requires several brokers.")
 @click.option(
     "--copies",
@@ -59,6 +60,7 @@ def command(
     links: bool,
     pools: bool,
     trash: bool,
+    undelete: bool,
     points: bool,
     copies: bool,
     seed: int,
@@ -79,6 +81,7 @@ def command(
         "links": links,
         "pools": pools,
         "trash": trash,
+        "undelete": undelete,
         "points": points,
     }
     workload, *others = [name for name, is_set in flags.items() if is_set] or ["plain"]
@@ -88,7 +91,7 @@ def command(
         raise click.UsageError(f"--copies and --{workload} are different workloads: choose one")
     if copies and brokers < _BROKERS_FOR_COPIES:
         raise click.UsageError(f"--copies needs --brokers {_BROKERS_FOR_COPIES} or more")
-    if workload not in ("plain", "trash") and brokers == 1:
+    if workload not in ("plain", "trash", "undelete") and brokers == 1:
         raise click.UsageError(f"--{workload} needs --brokers 2 or more")
     if not (_TESTS / "sim" / "command.py").exists():
         raise Refused("automq sim belongs to the source tree: run it from a checkout, after `make setup`")

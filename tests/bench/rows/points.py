@@ -22,7 +22,7 @@ from bench.lanes import Bench, wait_zeroed
 from bench.outcome import Demand, Row
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-_TOPIC, _OTHER_TOPIC = "transfers", "other"
+_TOPIC, OTHER_TOPIC = "transfers", "other"
 _PARTITIONS = 1000
 _PRODUCERS = 4
 _TRANSACTION_S = 0.1
@@ -90,13 +90,13 @@ def restore_point(bench: Bench) -> list[Row]:
 def _round(cluster: Cluster, scale: float) -> tuple[list[_Span], list[_Span], list[_Span]]:
     """Return the times of the points, the commits and the other producer's records."""
     cluster.make_topic(_TOPIC, [1 + index % 3 for index in range(_PARTITIONS)])
-    cluster.make_topic(_OTHER_TOPIC, [1, 2, 3])
+    cluster.make_topic(OTHER_TOPIC, [1, 2, 3])
     for broker in cluster.brokers:
         wait_zeroed(broker)
     started, stop, points = threading.Barrier(_PRODUCERS + 2, timeout=_PATIENCE_S), threading.Event(), []
     with ThreadPoolExecutor(_PRODUCERS + 1) as threads:
         commits = [threads.submit(_transact, cluster.bootstrap, each, started, stop) for each in range(_PRODUCERS)]
-        acks = threads.submit(_produce, cluster.bootstrap, started, stop)
+        acks = threads.submit(produce_singly, cluster.bootstrap, started, stop)
         try:
             started.wait()
             for pause_s in _PAUSES_S:
@@ -123,7 +123,7 @@ def _transact(bootstrap: str, number: int, started: threading.Barrier, stop: thr
         producer.begin_transaction()
         for partition in itertools.islice(partitions, records):
             producer.produce(_TOPIC, bytes(_RECORD_BYTES), partition=partition)
-        producer.send_offsets_to_transaction([TopicPartition(_OTHER_TOPIC, 0, offset)], group, _PATIENCE_S)
+        producer.send_offsets_to_transaction([TopicPartition(OTHER_TOPIC, 0, offset)], group, _PATIENCE_S)
         producer.flush(_PATIENCE_S)
         began = time.monotonic()
         producer.commit_transaction(_PATIENCE_S)
@@ -138,14 +138,14 @@ def _transact(bootstrap: str, number: int, started: threading.Barrier, stop: thr
     return spans
 
 
-def _produce(bootstrap: str, started: threading.Barrier, stop: threading.Event) -> list[_Span]:
+def produce_singly(bootstrap: str, started: threading.Barrier, stop: threading.Event) -> list[_Span]:
     """Send one record at a time, to each broker in turn."""
     producer = Producer({"bootstrap.servers": bootstrap, "log_level": 3, "linger.ms": 0})
 
     def send(partition: int) -> _Span:
         errors: list[object] = []
         began = time.monotonic()
-        producer.produce(_OTHER_TOPIC, b"x", partition=partition, on_delivery=lambda error, _: errors.append(error))
+        producer.produce(OTHER_TOPIC, b"x", partition=partition, on_delivery=lambda error, _: errors.append(error))
         while not errors:
             producer.poll(_PATIENCE_S)
         assert errors == [None], errors

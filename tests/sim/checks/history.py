@@ -48,6 +48,7 @@ class PartitionHistory:
     start_requested: int = 0
     """The highest offset in any DeleteRecords request."""
     has_retention: bool = False
+    may_be_undeleted: bool = False
     may_have_markers: bool = False
     """Whether a transaction in a deleted topic of the same name may end here too, as it does in Kafka."""
     is_deleted: bool = False
@@ -150,7 +151,7 @@ class History:
             raise Violation(f"I3: {_name(key)}: high watermark {before.high_watermark} went back to {high_watermark}")
         if high_watermark < before.acked_end:
             raise Violation(f"I1: {_name(key)}: acknowledged up to {before.acked_end}, it ends at {high_watermark}")
-        if start_offset < before.start_offset:
+        if start_offset < before.start_offset and not history.may_be_undeleted:
             raise Violation(f"I3: {_name(key)}: start {before.start_offset} went back to {start_offset}")
         if start_offset > history.start_requested and not history.has_retention:
             raise Violation(f"I1: {_name(key)}: starts at {start_offset}, deleted was {history.start_requested}")

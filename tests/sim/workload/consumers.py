@@ -101,7 +101,7 @@ class Consumer(Client):
             except ClientFault:
                 return False
             self.scene.history.saw_bounds(key, log.high_watermark, log.start_offset, since=since)
-            if log.start_offset <= offset <= log.high_watermark:
+            if log.start_offset <= offset <= log.high_watermark and not history.may_be_undeleted:
                 raise Violation(f"I1: {offset} is out of range of {log.start_offset}..{log.high_watermark}")
             self._positions[key] = log.start_offset
             return True

@@ -151,6 +151,8 @@ STORED = {
             f"expiry:{TOKEN_KEY}": "6",
         },
     ),
+    "hidden-records:7": (keyspaces.HIDDEN_RECORDS.of("7"), {8: (keyspaces.Step(5, 1, 9),)}, {"8": "[[5,1,9]]"}),
+    "retention-defaults": (keyspaces.RETENTION_DEFAULTS, {"1": '{"retention.ms":"1"}'}, {"1": '{"retention.ms":"1"}'}),
     "user-owners": (keyspaces.USER_OWNERS, {"app": "team/app"}, {"app": "team/app"}),
     "links": (
         keyspaces.LINKS,
