@@ -53,6 +53,7 @@ from bench.rows import (
     sustained,
     three_brokers,
     throughput,
+    undelete,
     uploads,
     zones,
 )
@@ -135,6 +136,7 @@ CLUSTER_ROWS: dict[str, Measure] = {
     "backup": backup.backup,
     "end_txn": rows_transactions.end_txn,
     "restore_point": points.restore_point,
+    "undelete": undelete.undelete,
     "schema_registry": schema_registry.schema_registry,
     "large_cluster": large_cluster.large_cluster,
 }

@@ -24,7 +24,7 @@ from automq_broker.metadata.commands import AdvanceStart, Command
 from automq_broker.metadata.keyspace import Keyspace
 from automq_broker.metadata.keyspaces import HIDDEN_RECORDS, Step
 from automq_broker.metadata.records import ConfigsChanged
-from automq_broker.metadata.rows import UNDELETIONS_CONFIG, ResourceType
+from automq_broker.metadata.rows import UNDELETIONS_CONFIG
 from automq_broker.metadata.state_tables import StateTables
 from automq_broker.metadata.tables import Stream, Topic
 
@@ -125,7 +125,7 @@ def fit_to_streams(state: StateTables) -> None:
             fitted = {key: _fitted(steps, state.streams.get(key)) for key, steps in keyspace.read(state).items()}
             del state.config_rows[kind, name]
             if left := {key: steps for key, steps in fitted.items() if steps}:
-                state.config_rows[ResourceType.BROKER, name] = keyspace.command(left).upserts
+                state.config_rows[keyspace.resource] = keyspace.command(left).upserts
 
 
 def _fitted(steps: tuple[Step, ...], stream: Stream | None) -> tuple[Step, ...]:

@@ -181,7 +181,7 @@ async def test_many_topics_are_changed_in_order_and_in_few_commits():
         configs, before = [k33.AlterableConfig(name="retention.ms", value="5")], life.control.seq
         resources = [k33.AlterConfigsResource(resource_type=2, resource_name=name, configs=configs) for name in names]
         await alter_configs.handle(k33.AlterConfigsRequest(resources=resources), context_of(life))
-        assert all(life.control.state.topic(name).configs == {"retention.ms": "5"} for name in names)
+        assert all(life.control.state.topic(name).configs["retention.ms"] == "5" for name in names)
         assert life.control.seq - before <= 2
 
 

@@ -41,8 +41,8 @@ def erase(client: AdminClient, as_json: bool, is_waiting: bool, exclude_topics: 
     """Erase deleted records from the bucket and the WALs now.
 
     Brokers otherwise do this within automq.erasure.deadline.ms. The command covers purged topics, records below a
-    partition's start offset, and replaced values and expired tombstones of compacted topics. It does not purge the
-    trash or delete restore points, but names the points that keep deleted records.
+    partition's start offset, which then cannot be undeleted, and replaced values and expired tombstones of compacted
+    topics. It does not purge the trash or delete restore points, but names the points that keep deleted records.
     """
     request = EraseRequest(erasure=uuid.uuid4())
     if exclude_topics:  # brokers of earlier releases refuse a request that has this field

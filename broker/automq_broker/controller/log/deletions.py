@@ -65,7 +65,7 @@ def _is_guarded(record: ConfigsChanged, created: set[str]) -> bool:
         return record.resource_name not in created
     if record.resource_type == ResourceType.BROKER and is_keyspace(record.resource_name):
         return record.resource_name in _KEYSPACES or keyspaces.HIDDEN_RECORDS.has(
-            ResourceType.BROKER, record.resource_name
+            record.resource_type, record.resource_name
         )
     return True
 

@@ -10,6 +10,7 @@ from automq_broker.engine.partition import Partition
 from automq_broker.handlers.topics import delete_records
 from automq_broker.kernel.ids import Offset
 from automq_broker.metadata.commands import SetConfigs
+from automq_broker.metadata.hidden import PurgeHidden
 from automq_broker.metadata.rows import RangeRow, ResourceType
 from automq_broker.objects.keys import data_key
 from automq_broker.ports import HelperLost
@@ -212,6 +213,8 @@ async def delete_below(life: Life, partition: Partition, offset: int) -> None:
         delete_records.handle(DeleteRecordsRequest(topics=[topic], timeout_ms=30_000), context_of(life))
     )
     assert [(row.error_code, row.low_watermark) for row in answer.topics[0].partitions] == [(0, offset)]
+    await life.control.submit(PurgeHidden(topic_id=partition.topic_id, now_ms=0))
+    await asyncio.sleep(2)
     await configure("compact")
 
 

@@ -9,7 +9,7 @@ import pytest
 from automq_broker.handlers.configs import alter_configs, incremental_alter_configs
 from automq_broker.handlers.context import RequestContext
 from automq_broker.metadata.commands import CreateTopic, SetConfigs
-from automq_broker.metadata.rows import ResourceType
+from automq_broker.metadata.rows import ResourceType, is_hidden_config
 from automq_broker.wire.apis import k33_alter_configs as k33
 from automq_broker.wire.apis import k44_incremental_alter_configs as k44
 from fakes.engine.engine_world import World
@@ -65,7 +65,8 @@ def test_a_change_builds_on_one_that_another_broker_accepted(
             await other.node.submit(SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", upserts=before))
             asyncio.get_running_loop().call_later(1, world.network.heal)
             assert await ask(context, "t") == [0]
-            assert other.node.state.configs(ResourceType.TOPIC, "t") == after
+            configs = other.node.state.configs(ResourceType.TOPIC, "t")
+            assert {name: configs[name] for name in configs if not is_hidden_config(name)} == after
 
     run_virtual(scenario())
 

@@ -6,7 +6,7 @@ from automq_broker.handlers.configs import alter_configs
 from automq_broker.handlers.topics import create_partitions, create_topics, delete_topics, metadata
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.keyspaces import TOPIC_POLICIES, TopicLimits
-from automq_broker.metadata.rows import ResourceType
+from automq_broker.metadata.rows import ResourceType, is_hidden_config
 from automq_broker.wire.apis import k03_metadata as k03
 from automq_broker.wire.apis import k19_create_topics as k19
 from automq_broker.wire.apis import k20_delete_topics as k20
@@ -103,7 +103,8 @@ def test_a_tool_that_replaces_all_configs_keeps_those_that_kafka_lacks(kind, nam
         await life.control.submit(SetConfigs(resource_type=kind, resource_name=name, upserts=kept | {removed: "7"}))
         given = {"retention.ms": "5"} if kind == ResourceType.TOPIC else {}
         assert await replace_configs(life, given, kind=kind, resource_name=name) == ErrorCode.NONE
-        assert life.control.state.configs(kind, name) == kept | given
+        configs = life.control.state.configs(kind, name)
+        assert {key: configs[key] for key in configs if not is_hidden_config(key)} == kept | given
 
     run(scenario)
 

@@ -7,7 +7,7 @@ import pytest
 from automq_broker.cluster_jobs import restore_holds
 from automq_broker.contract.admin.restore import ReleaseClusterHoldsRequest
 from automq_broker.controller.log.deletions import PURGES_WAIT_S
-from automq_broker.metadata import keyspaces, restored
+from automq_broker.metadata import hidden, keyspaces, restored
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic, SetConfigs
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.metadata.serde.head import parse
@@ -39,7 +39,7 @@ async def filled(life, name, records=2, **configs):
 
 
 def start_of(state, name):
-    return state.streams[state.topic(name).partitions[0].stream_id].start_offset
+    return hidden.visible_start(state, state.topic(name).partitions[0].stream_id)
 
 
 def retention_change(name, retention_ms):

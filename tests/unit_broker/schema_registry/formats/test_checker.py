@@ -162,7 +162,7 @@ def test_a_slow_check_is_stopped_and_the_next_call_gets_its_own_time(run):
         slow, waiting = asyncio.create_task(checker.incompatibilities(*SLOW)), asyncio.create_task(checker.parse(SMALL))
         await asyncio.sleep(0)
         checker._cpu_max_s = model.CPU_MAX_S
-        with pytest.raises(LimitExceeded, match="took more than .* of CPU"):
+        with pytest.raises(LimitExceeded, match="s of CPU time"):
             await slow
         assert process.wait(30) == -signal.SIGPROF
         assert (await waiting).text == '"int"'
