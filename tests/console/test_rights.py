@@ -19,7 +19,7 @@ from console.secured import PASSWORD, TOKEN, SecuredBroker
 from console.visiting import Visit, post
 from fakes.processes.broker_process import BrokerProcess
 
-LISTS = {"brokers", "topics", "groups", "trash"}
+LISTS = {"brokers", "topics", "groups", "trash", "deleted-groups"}
 ACL = {
     "principal": "User:secret",
     "host": "*",
@@ -49,6 +49,9 @@ GUARDED = {
     "topic-durability": {"topic": "secret"},
     "topic-table": {"topic": "secret"},
     "delete-group": {"group": "secret"},
+    "undo-plan": {"group": "secret"},
+    "undo-reset": {"group": "secret"},
+    "missed-records": {"topic": "secret"},
     "broker-configs": {"node_id": 1},
     "users": {},
     "create-user": {"user": "another", "mechanism": "SCRAM-SHA-512", "password": "x"},
@@ -85,7 +88,13 @@ def test_a_user_may_do_what_acls_allow_and_no_more(secured: SecuredBroker) -> No
     assert alice.ask("topics") == {"topics": []}
     secured.allow("alice,=ä", "DESCRIBE", "TOPIC", "secret")
     secured.allow("alice,=ä", "DESCRIBE", "BROKER", "kafka-cluster")
-    assert answered_with(403, alice) == GUARDED.keys() - {"partitions", "topic-groups", "users", "cluster"}
+    assert answered_with(403, alice) == GUARDED.keys() - {
+        "partitions",
+        "topic-groups",
+        "missed-records",
+        "users",
+        "cluster",
+    }
     secured.allow("alice,=ä", "ALL", "TOPIC", "open")
     offset = alice.ask("send", topic="open", value="mine")["offset"]
     (record,) = alice.ask("records", topic="open", ranges=[[0, offset, offset + 1]])["records"]

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
 
-from automq_broker.console import brokers, groups, records, sending, tables, topics, trash, users
+from automq_broker.console import brokers, former_offsets, groups, records, sending, tables, topics, trash, users
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.schemas import subjects
 from automq_broker.console.schemas.process import DecodingProcess
@@ -46,6 +46,10 @@ KAFKA_CALLS: Final[dict[str, tuple[type[Question], Callable[[Client, Any], Await
     "topic-groups": (TopicRequest, groups.of_topic),
     "topic-table": (TopicRequest, tables.of_topic),
     "delete-group": (groups.GroupRequest, groups.delete),
+    "undo-plan": (former_offsets.Undo, former_offsets.plan),
+    "undo-reset": (former_offsets.Undo, former_offsets.undo),
+    "deleted-groups": (EmptyRequest, former_offsets.deleted_groups),
+    "missed-records": (former_offsets.Missed, former_offsets.missed),
     "users": (EmptyRequest, users.listing),
     "create-user": (users.CreateUser, users.create),
     "set-password": (users.SetPassword, users.set_password),

@@ -17,9 +17,11 @@ from automq_broker.groups.config import GroupConfig
 from automq_broker.groups.consumer.messages import ConsumerGroupView, ConsumerHeartbeat
 from automq_broker.groups.context import AnyGroup
 from automq_broker.groups.coordinator import Coordinator, Decide
+from automq_broker.groups.former_offsets import FormerOffsets
 from automq_broker.groups.messages import (
     CommitAnswer,
     CommitRequest,
+    Committer,
     CopiedOffsets,
     DeleteAnswer,
     DescribedGroup,
@@ -255,10 +257,12 @@ class GroupCoordinators:
         shard = self._shard(request.group_id)
         return shard.submit(shard.machine.on_offset_delete, request, respond)
 
-    def delete(self, group_id: str, respond: Callable[[DeleteAnswer], R]) -> "R | asyncio.Future[R]":
+    def delete(
+        self, group_id: str, respond: Callable[[DeleteAnswer], R], by: Committer | None = None
+    ) -> "R | asyncio.Future[R]":
         """Handle DeleteGroups for one group; the response waits until the deletion is durable."""
         shard = self._shard(group_id)
-        return shard.submit(shard.machine.on_delete, group_id, respond)
+        return shard.submit(partial(shard.machine.on_delete, by=by), group_id, respond)
 
     def describe_consumers(self, group_id: str, respond: Callable[[ConsumerGroupView], R]) -> "R | asyncio.Future[R]":
         """Handle ConsumerGroupDescribe for one group."""
@@ -270,6 +274,16 @@ class GroupCoordinators:
         shard = self._shard(group_id)
         shard.check_ready()
         return shard.machine.describe(group_id)
+
+    def former_offsets(self, group_id: str) -> FormerOffsets:
+        """Return the former offsets in a group's partition."""
+        shard = self._shard(group_id)
+        shard.check_ready()
+        return shard.machine.former
+
+    def all_former_offsets(self) -> list[FormerOffsets]:
+        """Return the former offsets in each loaded partition."""
+        return [shard.machine.former for shard in self._runtime.shards() if shard.state is ShardState.ACTIVE]
 
     def serves(self, group_id: str) -> bool:
         """Whether this broker coordinates the group and has loaded its partition."""

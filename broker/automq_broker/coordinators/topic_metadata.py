@@ -7,7 +7,7 @@ from uuid import UUID
 
 from automq_broker.contract.restore import Hold
 from automq_broker.groups.topic_metadata import Topic, TopicLocation
-from automq_broker.metadata import restored, trash
+from automq_broker.metadata import features, hidden, restored, trash
 from automq_broker.metadata.records import (
     PartitionsAdded,
     Record,
@@ -106,6 +106,24 @@ class TrashView:
     def is_expiry_held(self) -> bool:
         """See Trash."""
         return restored.is_held(self._state(), Hold.RETENTION)
+
+    def undo_ms(self) -> int:
+        """See Trash."""
+        state = self._state()
+        return trash.cluster_retention_ms(state) if features.has_undo(state) else 0
+
+    def has_hidden(self, name: str) -> bool:
+        """See Trash."""
+        state = self._state()
+        topic_id = state.topic_ids.get(name)
+        return topic_id is not None and hidden.keyspace_of(state.stored_topics[topic_id]).resource in state.config_rows
+
+    def hidden(self, topic_id: UUID, partition: int) -> range:
+        """See Trash."""
+        state = self._state()
+        current = trash.current_id(state, topic_id)
+        streams = () if current is None else state.stored_topics[current].streams
+        return hidden.offsets_of(state, streams[partition]) if partition < len(streams) else range(0)
 
     def restored_ms(self, name: str) -> int:
         """See Trash."""

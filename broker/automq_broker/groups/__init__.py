@@ -12,7 +12,8 @@ comes back through `on_appended`. It knows no sockets, event loop or log; only t
 3. `coordinators.writer.PartitionWriter` appends the records, and the response follows once they are durable.
 
 `offset_manager` handles commits and fetches. `committed_offsets` keeps transactional offsets apart until their marker
-arrives. `expiration` deletes groups. `saved_offsets` keeps the offsets of topics that are in the trash.
+arrives. `expiration` deletes groups. `saved_offsets` keeps the offsets of topics that are in the trash, and
+`former_offsets` those that a reset or a deletion has replaced.
 
 Invariants: a group has one generation at a time; the leader is a member; no reply is sent before the records that it
 depends on are durable; the state rebuilt from the records equals the durable part of the live state.

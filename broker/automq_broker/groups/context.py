@@ -9,6 +9,7 @@ from typing import Protocol
 from automq_broker.groups.classic.group import Group
 from automq_broker.groups.classic.member import Member
 from automq_broker.groups.config import GroupConfig
+from automq_broker.groups.former_offsets import FormerOffsets
 from automq_broker.groups.messages import Answer, Effect, JoinAnswer, SyncAnswer
 from automq_broker.groups.modern.group import ModernGroup
 from automq_broker.groups.pending_writes import PendingWrites
@@ -43,7 +44,7 @@ class EventContext(TimerContext):
     It keeps these effects in order, and gives access to the time, timers and groups.
     """
 
-    __slots__ = ("_groups", "_register", "effects", "topics")
+    __slots__ = ("_groups", "_register", "effects", "former", "topics")
 
     def __init__(
         self,
@@ -53,9 +54,11 @@ class EventContext(TimerContext):
         register: Callable[[Continuation], int],
         groups: Groups,
         topics: Topics,
+        former: FormerOffsets,
     ) -> None:
         super().__init__(now, config, timers)
         self.topics = topics
+        self.former = former
         self._groups = groups
         self.effects: list[Effect] = []
         self._register = register

@@ -10,6 +10,7 @@ Usage: feed an event with the time, execute the effects in order, and report the
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import chain, filterfalse
 from operator import attrgetter
 from typing import TypeVar
 
@@ -20,12 +21,14 @@ from automq_broker.groups.config import GroupConfig
 from automq_broker.groups.consumer import describe as describing
 from automq_broker.groups.consumer.messages import ConsumerHeartbeat
 from automq_broker.groups.context import AnyGroup, Continuation, EventContext
+from automq_broker.groups.former_offsets import FormerOffsets
 from automq_broker.groups.group_types import BY_RECORD
 from automq_broker.groups.messages import (
     NO_MEMBER_ID,
     Answer,
     CommitAnswer,
     CommitRequest,
+    Committer,
     CopiedOffsets,
     DeleteAnswer,
     DescribedGroup,
@@ -45,7 +48,14 @@ from automq_broker.groups.messages import (
     TransactionalCommitRequest,
 )
 from automq_broker.groups.modern.group import ModernGroup
-from automq_broker.groups.record_values import CommittedOffset, GroupRecord, OffsetRecord, Record, SavedOffsetRecord
+from automq_broker.groups.record_values import (
+    ChangeRecord,
+    CommittedOffset,
+    GroupRecord,
+    OffsetRecord,
+    Record,
+    SavedOffsetRecord,
+)
 from automq_broker.groups.saved_offsets import OpenEpoch, SavedOffsets
 from automq_broker.groups.timer_context import TimerKey, TimerKind
 from automq_broker.groups.topic_metadata import NoTopics, Topics, Trash
@@ -73,6 +83,7 @@ class Coordinator:
         self.topics = NoTopics() if topics is None else topics
         self.groups: dict[str, AnyGroup] = {}
         self.saved = SavedOffsets(self.groups, trash)
+        self.former = FormerOffsets(trash)
         self._trash = trash
         self._timers: Timers[TimerKey] = Timers()
         self._expiry = IncrementalScan(config.offsets_check_interval_ms)
@@ -203,16 +214,16 @@ class Coordinator:
             offset_manager.on_offset_delete(context, group, request, token)
         return context.effects
 
-    def on_delete(self, group_id: str, token: Token, now: Now) -> list[Effect]:
+    def on_delete(self, group_id: str, token: Token, now: Now, by: Committer | None = None) -> list[Effect]:
         """Delete a group and its offsets (DeleteGroups), and reply when that is durable. Saved offsets stay."""
-        if self._defer(group_id, partial(self.on_delete, group_id), token, DeleteAnswer):
+        if self._defer(group_id, partial(self.on_delete, group_id, by=by), token, DeleteAnswer):
             return []
         context = self._context(now)
         group = self.groups.get(group_id)
         if group is None:
             context.reply(token, DeleteAnswer(ErrorCode.GROUP_ID_NOT_FOUND))
         else:
-            expiration.delete_if_empty(context, group, token)
+            expiration.delete_if_empty(context, group, token, by)
         return context.effects
 
     def on_topics_deleted(self, group_id: str, topics: frozenset[str], now: Now) -> list[Effect]:
@@ -274,6 +285,9 @@ class Coordinator:
                 continue
             if isinstance(record, SavedOffsetRecord):
                 self.saved.of(record.group_id).apply(record)
+                continue
+            if isinstance(record, ChangeRecord):
+                self.former.load(record)
                 continue
             group = self.groups.get(record.group_id)
             if group is None:
@@ -401,7 +415,7 @@ class Coordinator:
         self._transacting.setdefault(producer_id, set()).add(group_id)
 
     def _context(self, now: Now) -> EventContext:
-        return EventContext(now, self.config, self._timers, self._register, self.groups, self.topics)
+        return EventContext(now, self.config, self._timers, self._register, self.groups, self.topics, self.former)
 
     def _register(self, then: Continuation) -> int:
         self._tickets += 1
@@ -416,10 +430,12 @@ class Coordinator:
         is_held = self._trash is not None and self._trash.is_expiry_held()
 
         def visit(group_id: str) -> int:
+            weight = 1 + self.former.expire(context, group_id)
             if is_held or (group := self.groups.get(group_id)) is None:
-                return 1
-            weight = 1 + len(group.offsets)
+                return weight
+            weight += len(group.offsets)
             expiration.expire(context, group)
             return weight
 
-        self._timers.set(_EXPIRY_KEY, self._expiry.step(context.now.monotonic_ms, self.groups, visit))
+        names = chain(self.groups, filterfalse(self.groups.__contains__, self.former.group_ids()))
+        self._timers.set(_EXPIRY_KEY, self._expiry.step(context.now.monotonic_ms, names, visit))

@@ -6,7 +6,7 @@ from automq_broker.groups import dispatch, offset_manager
 from automq_broker.groups.classic.group import Group
 from automq_broker.groups.classic.states import DELETE_ANSWERS, GroupState
 from automq_broker.groups.context import AnyGroup, Continuation, EventContext, when_all_ended
-from automq_broker.groups.messages import DeleteAnswer
+from automq_broker.groups.messages import Committer, DeleteAnswer
 from automq_broker.groups.modern.group import ModernGroup
 from automq_broker.groups.modern.offset_validation import keeps_offsets
 from automq_broker.groups.timer_context import TimerKind
@@ -15,26 +15,28 @@ from automq_broker.kernel.state_machine import Token
 from automq_broker.wire.codes import ErrorCode
 
 
-def delete_if_empty(context: EventContext, group: AnyGroup, token: Token) -> None:
+def delete_if_empty(context: EventContext, group: AnyGroup, token: Token, by: Committer | None) -> None:
     """Delete an empty group and its offsets (DeleteGroups)."""
     if isinstance(group, ModernGroup):
-        dispatch.vacate(context, group, partial(_delete_vacated, group, token))
+        dispatch.vacate(context, group, partial(_delete_vacated, group, token, by))
         return
     fault = DELETE_ANSWERS[group.state]
     if fault is ErrorCode.NONE and not group.writes.are_settled:
         # ORDER: a group's tombstones must follow all its records in flight, and cover all its keys.
         context.after_appends(
-            group, lambda context: delete_if_empty(context, context.present(group), token), _refuse_delete(token)
+            group, lambda context: delete_if_empty(context, context.present(group), token, by), _refuse_delete(token)
         )
     elif fault is ErrorCode.NONE:
-        _delete(context, group, token)
+        _delete(context, group, token, by)
     else:
         context.reply(token, DeleteAnswer(fault))
 
 
-def _delete_vacated(group: ModernGroup, token: Token, context: EventContext, fault: ClientFault | None) -> None:
+def _delete_vacated(
+    group: ModernGroup, token: Token, by: Committer | None, context: EventContext, fault: ClientFault | None
+) -> None:
     if fault is None:
-        delete_if_empty(context, context.present(group), token)
+        delete_if_empty(context, context.present(group), token, by)
     else:
         context.reply(token, DeleteAnswer(ErrorCode(fault.code)))
 
@@ -43,13 +45,14 @@ def _refuse_delete(token: Token) -> Continuation:
     return lambda context, fault: context.reply(token, DeleteAnswer(fault))
 
 
-def _delete(context: EventContext, group: Group, token: Token | None) -> None:
+def _delete(context: EventContext, group: Group, token: Token | None, by: Committer | None) -> None:
     """Write the tombstones of an empty group. Until they are durable, the group is DEAD and callers must retry.
 
     SAFETY: nothing may be added to a group whose tombstone may be in the log, and nothing may be lost if the write
     fails.
     """
-    emptied_ms = group.state_ms
+    emptied_ms, tombstones = group.state_ms, group.offsets.tombstones()
+    moves = context.former.before_deletion(context, group, tombstones, by)
 
     def stored(context: EventContext, fault: ErrorCode) -> None:
         if fault is ErrorCode.NONE:
@@ -58,9 +61,9 @@ def _delete(context: EventContext, group: Group, token: Token | None) -> None:
         elif context.holds(group):
             group.transition(GroupState.EMPTY, emptied_ms)
         if token is not None:
-            context.reply(token, DeleteAnswer(fault))
+            context.reply(token, DeleteAnswer(fault, moves))
 
-    pieces = offset_manager.in_pieces(group.offsets.tombstones())
+    pieces = offset_manager.in_pieces(tombstones)
     for member_id in group.pending_joins:
         context.disarm(group, TimerKind.SESSION, member_id)
     group.pending_joins.clear()
@@ -88,6 +91,6 @@ def expire(context: EventContext, group: AnyGroup) -> None:
                 context, group, lambda context, fault: None if fault else expire(context, context.present(group))
             )
         else:
-            _delete(context, group, None)
+            _delete(context, group, None, None)
     elif records:
         offset_manager.forget(context, group, records)

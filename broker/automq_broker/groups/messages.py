@@ -6,11 +6,11 @@ All values are immutable. Subscriptions and assignments are opaque copies of byt
 import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from automq_broker.groups.classic.protocol import Protocol
 from automq_broker.groups.modern.base_types import ModernAnswer
-from automq_broker.groups.record_values import NO_TOPIC_ID, CommittedOffset, Record
+from automq_broker.groups.record_values import NO_TOPIC_ID, ChangeKind, CommittedOffset, Move, Record
 from automq_broker.groups.timeouts import TimedOut
 from automq_broker.kernel.state_machine import Append, Reply
 from automq_broker.wire.codes import ErrorCode
@@ -161,6 +161,15 @@ class OffsetToCommit:
     is_copy: bool = False
 
 
+class Committer(NamedTuple):
+    """A client that changes a group's offsets without being a member. `kind` is set if it is known not to be a consumer."""
+
+    principal: str
+    client_id: str
+    connection_id: int
+    kind: ChangeKind | None = None
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CommitRequest:
     """An OffsetCommit request, which stores a group's position in one or more partitions.
@@ -176,6 +185,7 @@ class CommitRequest:
     retention_ms: int = -1
     knows_missing_groups: bool = True
     """Version 9 and later know GROUP_ID_NOT_FOUND; before, a missing group was an ILLEGAL_GENERATION."""
+    by: Committer | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -214,6 +224,8 @@ class CommitAnswer:
 
     error: ErrorCode = ErrorCode.NONE
     too_large: frozenset[tuple[str, int]] = frozenset()
+    moves: tuple[Move, ...] = ()
+    """The offsets that were replaced, if the commit was a reset."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -246,6 +258,7 @@ class OffsetDeleteRequest:
 
     group_id: str
     partitions: tuple[tuple[str, int], ...]
+    by: Committer | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -254,6 +267,7 @@ class OffsetDeleteAnswer:
 
     error: ErrorCode = ErrorCode.NONE
     subscribed: frozenset[str] = frozenset()
+    moves: tuple[Move, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,6 +275,7 @@ class DeleteAnswer:
     """The DeleteGroups response for one group."""
 
     error: ErrorCode = ErrorCode.NONE
+    moves: tuple[Move, ...] = ()
 
 
 Answer = (

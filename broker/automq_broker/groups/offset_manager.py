@@ -52,8 +52,9 @@ def on_commit(context: EventContext, group: AnyGroup, request: CommitRequest, to
     limit = context.config.offset_metadata_length_max
     too_large = frozenset((o.topic, o.partition) for o in request.offsets if utf16_length(o.metadata) > limit)
     expire_ms = -1 if request.retention_ms < 0 else min(context.now.wall_ms + request.retention_ms, _INT64_MAX)
+    connection_id = None if request.by is None or request.by.kind is not None else request.by.connection_id
     records = tuple(
-        OffsetRecord(group.group_id, o.topic, o.partition, _committed(o, context.now.wall_ms, expire_ms))
+        OffsetRecord(group.group_id, o.topic, o.partition, _committed(o, context.now.wall_ms, expire_ms, connection_id))
         for o in request.offsets
         if (o.topic, o.partition) not in too_large
     )
@@ -61,7 +62,12 @@ def on_commit(context: EventContext, group: AnyGroup, request: CommitRequest, to
         context.reply(token, CommitAnswer(ErrorCode.NONE, too_large))
         return
     _report_if_restored(context, group, request)
-    write(context, group, records, lambda context, fault: context.reply(token, CommitAnswer(fault, too_large)))
+    moves = context.former.before_commit(context, group, records, request.by)
+
+    def stored(context: EventContext, fault: ErrorCode) -> None:
+        context.reply(token, CommitAnswer(fault, too_large, () if fault else moves))
+
+    write(context, group, records, stored)
 
 
 def _report_if_restored(
@@ -123,6 +129,7 @@ def on_transactional_commit(
         context.reply(token, CommitAnswer(fault, too_large))
 
     _report_if_restored(context, group, request)
+    context.former.before_commit(context, group, records, None)
     context.append(group, records, stored, request.producer)
 
 
@@ -140,7 +147,9 @@ def transactional_fault(group: AnyGroup, request: TransactionalCommitRequest) ->
     return fault
 
 
-def _committed(requested: OffsetToCommit, now_ms: int, expire_ms: int) -> CommittedOffset:
+def _committed(
+    requested: OffsetToCommit, now_ms: int, expire_ms: int, connection_id: int | None = None
+) -> CommittedOffset:
     return CommittedOffset(
         requested.offset,
         requested.leader_epoch,
@@ -149,6 +158,7 @@ def _committed(requested: OffsetToCommit, now_ms: int, expire_ms: int) -> Commit
         expire_ms,
         requested.topic_id,
         requested.is_copy,
+        connection_id,
     )
 
 
@@ -217,7 +227,13 @@ def _delete(context: EventContext, group: AnyGroup, request: OffsetDeleteRequest
     if not records:
         context.reply(token, OffsetDeleteAnswer(ErrorCode.NONE, subscribed))
         return
-    forget(context, group, records, lambda context, fault: context.reply(token, OffsetDeleteAnswer(fault, subscribed)))
+    moves = context.former.before_deletion(context, group, records, request.by)
+    forget(
+        context,
+        group,
+        records,
+        lambda context, fault: context.reply(token, OffsetDeleteAnswer(fault, subscribed, moves)),
+    )
 
 
 def write(

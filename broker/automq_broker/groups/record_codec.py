@@ -7,14 +7,19 @@ left in the log.
 """
 
 import struct
+from uuid import UUID
 
 from automq_broker.groups.group_types import BY_RECORD
 from automq_broker.groups.record_values import (
     NO_TOPIC_ID,
+    Change,
+    ChangeKind,
+    ChangeRecord,
     CommittedOffset,
     GroupRecord,
     GroupValue,
     MemberValue,
+    Move,
     OffsetRecord,
     Record,
     SavedOffsetRecord,
@@ -31,6 +36,12 @@ _OFFSET_KEY = 1
 _GROUP_KEY = 2
 _SAVED_OFFSET_KEY = 255
 """The key type of offsets in trashed topics, which have the schemas of offset commits. It is not one of Kafka's."""
+_CHANGE_KEY = 254
+"""The key type of former offsets, which has the key schema of offset commits. It is not one of Kafka's either."""
+_CHANGE = struct.Struct(">hBqI")
+"""The start of its value: version 0, kind, time, and the length of the client's name. That name and the moves follow."""
+_MOVE = struct.Struct(">16siqqI")
+"""Topic id, partition, both offsets, and the length of the metadata that follows."""
 _KEY_SCHEMA_VERSION = 0
 
 _OFFSET_VALUE_VERSION_EXPIRING = 1
@@ -57,6 +68,9 @@ def encode(record: Record) -> tuple[bytes, bytes | None]:
         case GroupRecord(group_id, group):
             group_key = _tagged(_GROUP_KEY, GroupMetadataKey(group=group_id), _KEY_SCHEMA_VERSION)
             return group_key, None if group is None else _encode_group(group)
+        case ChangeRecord(group_id, name, number, change):
+            key = OffsetCommitKey(group=group_id, topic=name, partition=number)
+            return _tagged(_CHANGE_KEY, key, _KEY_SCHEMA_VERSION), None if change is None else _encode_change(change)
         case _:
             return _MODERN[type(record)].encode(record)
 
@@ -67,6 +81,8 @@ def decode(key: bytes, value: bytes) -> Record | None:
         type_ = _number(key)
         if (record := _MODERN_CLASSES.get(type_)) is not None:
             return None if _number(value) else _MODERN[record].decode(record, key, value)
+        if type_ == _CHANGE_KEY:
+            return None if _number(value) else _decode_change(key, value)
         if _GROUP_KEY < type_ != _SAVED_OFFSET_KEY or _number(value) > _VALUE_VERSION_MAX:
             return None
         return _decode_group(key, value) if type_ == _GROUP_KEY else _decode_offset(key, value)
@@ -116,6 +132,30 @@ def _decode_offset(key: bytes, value: bytes) -> Record:
     if name.topic != str(offset.topic_id):
         raise Corrupt("a saved offset in __consumer_offsets has another topic id than its key")
     return SavedOffsetRecord(name.group, name.topic, name.partition, offset)
+
+
+def _encode_change(change: Change) -> bytes:
+    by = change.by.encode(errors="replace")
+    parts = [_CHANGE.pack(0, change.kind, change.time_ms, len(by)), by]
+    for topic_id, partition, before, after, metadata in change.moves:
+        text = metadata.encode(errors="replace")
+        parts += _MOVE.pack(topic_id.bytes, partition, before, after, len(text)), text
+    return b"".join(parts)
+
+
+def _decode_change(key: bytes, value: bytes) -> Record:
+    name = codec.decode(OffsetCommitKey, _KEY_SCHEMA_VERSION, memoryview(key), 2)
+    _, kind, time_ms, length = _CHANGE.unpack_from(value)
+    at, moves = _CHANGE.size + length, []
+    by = value[_CHANGE.size : at].decode(errors="replace")
+    while at < len(value):
+        topic_id, partition, before, after, length = _MOVE.unpack_from(value, at)
+        at += _MOVE.size + length
+        metadata = value[at - length : at].decode(errors="replace")
+        moves.append(Move(UUID(bytes=topic_id), partition, before, after, metadata))
+    if at != len(value) or not moves or kind > max(ChangeKind):
+        raise Corrupt("a record of former offsets in __consumer_offsets does not parse")
+    return ChangeRecord(name.group, name.topic, name.partition, Change(ChangeKind(kind), time_ms, by, tuple(moves)))
 
 
 def _encode_group(group: GroupValue) -> bytes:

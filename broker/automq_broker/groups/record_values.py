@@ -1,11 +1,14 @@
 """The immutable `__consumer_offsets` records of classic group generations and committed offsets. Times are in ms."""
 
 import uuid
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from enum import IntEnum
+from typing import NamedTuple
 
 from automq_broker.groups.modern.base_types import ModernRecord
 
 NO_TOPIC_ID = uuid.UUID(int=0)
+NO_OFFSET = -1
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,6 +26,8 @@ class CommittedOffset:
     topic_id: uuid.UUID = NO_TOPIC_ID
     is_copy: bool = False
     """Whether a link has copied it from its source. It is stored only with a topic id, and not by release 0.3.0."""
+    connection_id: int | None = field(default=None, compare=False)
+    """The connection of the client outside the group that has committed it. It is not stored."""
 
     def is_of(self, topic_id: uuid.UUID) -> bool:
         """Whether the offset belongs to this topic, and not to a deleted topic of the same name."""
@@ -85,5 +90,45 @@ class SavedOffsetRecord(OffsetRecord):
     """The record of a group's offset in a partition of a trashed topic. `topic` is the topic's id, as text."""
 
 
-Record = GroupRecord | OffsetRecord | ModernRecord
+class ChangeKind(IntEnum):
+    """Why former offsets were saved; see `former_offsets`. The numbers are stored."""
+
+    RESET = 0
+    DELETION = 1
+    UNDO = 2
+    COMMIT = 3
+    JUMP = 4
+
+
+class Move(NamedTuple):
+    """A group's offset in one partition before and after a change, or NO_OFFSET. `metadata` is the former offset's."""
+
+    topic_id: uuid.UUID
+    partition: int
+    before: int
+    after: int
+    metadata: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A piece of a change of a group's offsets, or the jumps in one partition, whose moves end where the hidden records did."""
+
+    kind: ChangeKind
+    time_ms: int
+    by: str
+    moves: tuple[Move, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ChangeRecord:
+    """The record of former offsets. `name` and `number` are a change's time and piece, or a jump's topic id and partition."""
+
+    group_id: str
+    name: str
+    number: int
+    value: Change | None
+
+
+Record = GroupRecord | OffsetRecord | ChangeRecord | ModernRecord
 """Any record of `__consumer_offsets`. The last record of a key wins."""

@@ -67,6 +67,15 @@ class Trash(Protocol):
     def is_expiry_held(self) -> bool:
         """Whether offsets must not expire, because the whole cluster was restored and its hold is not released."""
 
+    def undo_ms(self) -> int:
+        """Return how long the offsets that a reset replaces are kept; 0 if they must not be stored."""
+
+    def has_hidden(self, name: str) -> bool:
+        """Whether a topic has hidden records."""
+
+    def hidden(self, topic_id: UUID, partition: int) -> range:
+        """Return the offsets of a partition's hidden records."""
+
 
 class NoTopics:
     """A topic metadata source without any topics, for group coordinators that assign no partitions."""

@@ -1,5 +1,6 @@
-"""`automq group`: list, describe and delete the groups of a running cluster, and reset their offsets."""
+"""`automq group`: list, describe and delete the groups of a running cluster, reset their offsets, and undo that."""
 
+import re
 from datetime import datetime
 from typing import Any
 
@@ -12,6 +13,7 @@ from automq_broker.commands.common.retry import is_transient, with_retries
 from automq_broker.commands.group import views as group_views
 from automq_broker.commands.group.ahead import command as ahead_command
 from automq_broker.commands.group.coordinator_client import CoordinatorClient
+from automq_broker.commands.group.undo_reset import command as undo_reset_command
 from automq_broker.commands.topic.confirmation import confirm
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, TRANSACTIONS_TOPIC
@@ -33,6 +35,7 @@ def command() -> None:
 
 
 command.add_command(ahead_command)
+command.add_command(undo_reset_command)
 
 
 @command.command("list", epilog="\b\nExamples:\n  automq group list --json")
@@ -115,29 +118,40 @@ Examples:
 @click.option(
     "--partition", "wanted", type=click.IntRange(0), multiple=True, help="Reset only this partition. Can be repeated."
 )
-@click.option(
-    "--to", required=True, metavar="WHERE", help="earliest, latest, an offset, or a time like 2026-05-01T00:00:00Z."
-)
+@click.option("--to", metavar="WHERE", help="earliest, latest, an offset, or a time like 2026-05-01T00:00:00Z.")
+@click.option("--offsets", multiple=True, metavar="PARTITION=OFFSET,...", help="Instead of --to and --partition.")
 @click.option("--execute", is_flag=True, help="Apply the reset. Without this option, only the plan is shown.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @cluster_options
 def reset_offsets(
-    cluster: Cluster, name: str, topic: str, wanted: tuple[int, ...], to: str, execute: bool, as_json: bool
+    cluster: Cluster,
+    name: str,
+    topic: str,
+    wanted: tuple[int, ...],
+    to: str | None,
+    offsets: tuple[str, ...],
+    execute: bool,
+    as_json: bool,
 ) -> None:
     """Reset the offsets of a group without members.
 
     An offset outside the log is replaced with the log's start or end offset.
     """
+    exact = dict(_partition_and_offset(each) for word in offsets for each in word.split(","))
+    if bool(exact) == (to is not None) or (exact and wanted):
+        raise click.UsageError("give either --to, or --offsets without --partition")
     cluster = cluster.with_deadline()
     admin = CoordinatorClient(cluster)
-    partitions = _chosen(partitions_of(cluster, admin, topic), wanted, topic)
+    partitions = _chosen(partitions_of(cluster, admin, topic), wanted or tuple(exact), topic)
     low = offsets_at(cluster, admin, topic, partitions, "earliest")
     high = offsets_at(cluster, admin, topic, partitions, "latest")
-    target = _targets(cluster, admin, topic, partitions, to)
+    target = exact if to is None else _targets(cluster, admin, topic, partitions, to)
     before = group_views.positions(cluster, admin, name)
     if not before.exists:
         echo(f"automq: there is no group {name!r} yet; setting offsets creates it as a consumer group", err=True)
     after = {each: min(max(target[each], low[each]), high[each]) for each in partitions}
+    if outside := sum(after[each] != exact[each] for each in exact):
+        echo(f"warning: {outside} of the offsets are outside the log; `automq topic undelete` may help", err=True)
     rows = [
         {"topic": topic, "partition": each, "before": before.offsets.get((topic, each)), "after": after[each]}
         for each in partitions
@@ -246,6 +260,12 @@ def _chosen(partitions: dict[int, int], wanted: tuple[int, ...], topic: str) -> 
         if number not in partitions:
             raise Refused(f"topic {topic} has no partition {number}; it has {len(partitions)}")
     return sorted(set(wanted) or partitions)
+
+
+def _partition_and_offset(text: str) -> tuple[int, int]:
+    if (found := re.fullmatch(r"([0-9]{1,9})=([0-9]{1,18})", text)) is None:
+        raise click.UsageError(f"--offsets {text!r} is not PARTITION=OFFSET")
+    return int(found[1]), int(found[2])
 
 
 def _targets(cluster: Cluster, admin: Any, topic: str, partitions: list[int], to: str) -> dict[int, int]:

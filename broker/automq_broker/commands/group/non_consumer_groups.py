@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 from typing import Any, TypeVar
 
-from automq_broker.commands.common.kafka_client import DEADLINE_S, OUT_OF_TIME, TIMEOUT_S, Cluster
+from automq_broker.commands.common.kafka_client import DEADLINE_S, OUT_OF_TIME, RETRY_S, TIMEOUT_S, Cluster
 from automq_broker.console import groups
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.values import Json
@@ -19,6 +19,13 @@ from automq_broker.wire.apis.k16_list_groups import ListedGroup, ListGroupsReque
 from automq_broker.wire.codes import ErrorCode
 
 Q = TypeVar("Q")
+
+_RETRY_PAUSE_S = 0.25
+_COORDINATOR_ERRORS = (
+    ErrorCode.NOT_COORDINATOR,
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+)
 
 
 def summaries(cluster: Cluster) -> dict[str, Json]:
@@ -91,13 +98,25 @@ def _partition(topic: str, index: int, position: Json, clients: list[str]) -> Js
     }
 
 
-def run_call(cluster: Cluster, call: Callable[[Client, Q], Awaitable[Any]], question: Q) -> Any:
-    """Run a call with the console's client, connected with the command's options."""
+def run_call(
+    cluster: Cluster, call: Callable[[Client, Q], Awaitable[Any]], question: Q, *, is_retried: bool = False
+) -> Any:
+    """Run a call with the console's client, connected with the command's options.
+
+    With `is_retried`, it is repeated for a while if a coordinator is moving or loading.
+    """
 
     async def connected() -> Any:
         with closing(Client(target_of(cluster.bootstrap, cluster.properties), login_of(cluster.properties))) as client:
             async with asyncio.timeout(cluster.timeout_s(DEADLINE_S)):
-                return await call(client, question)
+                while True:
+                    try:
+                        return await call(client, question)
+                    except (ClientFault, Retry) as error:
+                        is_transient = isinstance(error, Retry) or error.code in _COORDINATOR_ERRORS
+                        if not (is_retried and is_transient) or cluster.elapsed_s() >= RETRY_S:
+                            raise
+                    await asyncio.sleep(_RETRY_PAUSE_S)
 
     try:
         return asyncio.run(connected())

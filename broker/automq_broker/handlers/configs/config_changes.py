@@ -15,6 +15,7 @@ from automq_broker.contract.durability_report import READ_ONLY_ENTRIES
 from automq_broker.contract.restore import CLUSTER_HOLD_ENTRY
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.handlers.authorization import Operation
+from automq_broker.handlers.common.config_audit import changed_fields
 from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.common.schema_validation import check_registry_is_on
 from automq_broker.handlers.common.table_export import check_may_export
@@ -156,11 +157,18 @@ async def apply(change: Change, *, validate_only: bool, context: RequestContext)
             )
         )
         kind = ResourceType(change.resource_type).name.lower()
-        context.log_change(
-            "configs changed", **{kind: change.resource_name}, set=list(change.upserts), unset=list(deletes)
-        )
+        fields = changed_fields(current, change.upserts, deletes, lambda key: _is_secret(change, key, context))
+        context.log_change("configs changed", **{kind: change.resource_name}, **fields)
         if TOPIC_CONFIG in deletes and durability.parse(current[TOPIC_CONFIG]) is Durability.REGIONAL:
             _warn_if_now_zonal(change.resource_name, context)
+
+
+def _is_secret(change: Change, key: str, context: RequestContext) -> bool:
+    """Only brokers have secret configs. One that the broker does not list, such as a listener's, counts as secret."""
+    if change.resource_type != ResourceType.BROKER:
+        return False
+    row = context.services.broker_configs.row(key)
+    return row is None or row.is_sensitive
 
 
 def _without_read_only_entries(change: Change, context: RequestContext) -> Change:

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, TypeVar
 
 from automq_broker.contract import durability_report
+from automq_broker.contract import resets_resource as resets
 from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.contract.hold_resource import PREFIX as HOLD_PREFIX
 from automq_broker.contract.removed_resource import PREFIX as REMOVED_PREFIX
@@ -18,6 +19,7 @@ from automq_broker.handlers.configs import (
     gaps_resource,
     hold_resource,
     removed_resource,
+    resets_resource,
     trash_resource,
 )
 from automq_broker.handlers.context import RequestContext
@@ -33,6 +35,9 @@ DESCRIBED: Final[Mapping[str, Entries]] = {
     GAPS_PREFIX: gaps_resource.entries,
     durability_report.PREFIX: durability_entries.entries,
     REMOVED_PREFIX: removed_resource.entries,
+    resets.PREFIX: resets_resource.entries,
+    resets.DELETED_PREFIX: resets_resource.deleted_groups,
+    resets.JUMPS_PREFIX: resets_resource.jumps,
 }
 """For DescribeConfigs. It lists the trash itself, which needs no wait."""
 
@@ -40,6 +45,7 @@ ALTERED: Final[Mapping[str, Action]] = {
     TRASH_PREFIX: trash_resource.act,
     HOLD_PREFIX: hold_resource.act,
     REMOVED_PREFIX: removed_resource.act,
+    resets.PREFIX: resets_resource.act,
 }
 """For IncrementalAlterConfigs."""
 

@@ -15,11 +15,14 @@ import asyncio
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING
 
+from automq_broker.groups.messages import DeleteAnswer
 from automq_broker.groups.messages import DescribedGroup as GroupView
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
+from automq_broker.groups.record_values import Move
 from automq_broker.groups.share.describe import on_describe as describe_share_group
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, authorized_operations, group_named
 from automq_broker.handlers.common.coordinator_lists import listing_error
+from automq_broker.handlers.common.offset_audit import committer_of, log_moves
 from automq_broker.handlers.groups.group_rows import GROUP_COST, respond_per_group
 from automq_broker.handlers.share import offsets as share_offsets
 from automq_broker.kernel.errors import ClientFault
@@ -125,22 +128,32 @@ def delete_groups(
     request: DeleteGroupsRequest, context: "RequestContext"
 ) -> Steps[DeleteGroupsResponse | Awaitable[DeleteGroupsResponse]]:
     """Delete each group independently, in request order, and respond when all deletions are durable."""
+    deleted: dict[str, tuple[Move, ...]] = {}
 
     def row(group_id: str, code: int) -> Steps[DeletableGroupResult]:
+        moves = deleted.pop(group_id, ())
         if code == ErrorCode.NONE:
-            context.log_change("group deleted", group=group_id)
-        yield _ROW_COST
+            log_moves("group deleted", group_id, moves, context)
+        yield _ROW_COST + min(len(moves), _DELETION_COST)
         return DeletableGroupResult(group_id=group_id, error_code=code)
 
     return respond_per_group(
         dict.fromkeys(request.groups_names),
-        lambda group_id: _delete(group_id, context),
+        lambda group_id: _delete(group_id, deleted, context),
         row,
         lambda rows: DeleteGroupsResponse(results=rows),
     )
 
 
-def _delete(group_id: str, context: "RequestContext") -> Steps[int | asyncio.Future[int]]:
+def _delete(
+    group_id: str, deleted: dict[str, tuple[Move, ...]], context: "RequestContext"
+) -> Steps[int | asyncio.Future[int]]:
+    """Delete a group, add its offsets to `deleted`, and return the error code."""
+
+    def respond(answer: DeleteAnswer) -> int:
+        deleted[group_id] = answer.moves
+        return int(answer.error)
+
     yield _DELETION_COST
     if not context.allows(Operation.DELETE, group_named(group_id)):
         return ErrorCode.GROUP_AUTHORIZATION_FAILED
@@ -151,6 +164,6 @@ def _delete(group_id: str, context: "RequestContext") -> Steps[int | asyncio.Fut
             != ErrorCode.GROUP_ID_NOT_FOUND
         ):
             return asyncio.ensure_future(share_offsets.delete_group(group_id, context))
-        return groups.delete(group_id, lambda answer: int(answer.error))
+        return groups.delete(group_id, respond, committer_of(context))
     except ClientFault as fault:
         return fault.code

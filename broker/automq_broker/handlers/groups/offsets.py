@@ -10,6 +10,7 @@ Checks:
 - OffsetCommit accepts an empty group id, as Kafka does for old data. OffsetDelete does not.
 
 Topic ids are stored with the offsets, so an offset of a deleted topic is not returned for a new topic of the same name.
+The offsets that a reset or a deletion replaces are audited and saved (`groups.former_offsets`).
 
 Differences from Kafka: a member's offset is stored without its leader epoch if the partition has not reached that epoch
 (`handlers.groups.committed_epochs`).
@@ -22,6 +23,7 @@ from typing import TYPE_CHECKING
 from automq_broker.groups import messages as values
 from automq_broker.groups.messages import OffsetToCommit
 from automq_broker.handlers.authorization import Operation, group_named, topic_named
+from automq_broker.handlers.common.offset_audit import committer_of, log_moves
 from automq_broker.handlers.groups.committed_epochs import with_known_epochs
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps, collected
@@ -81,6 +83,8 @@ def offset_commit(
         for requested, place in zip(chain.from_iterable(accepted), places, strict=True):
             is_too_large = (requested.topic, requested.partition) in answer.too_large
             place.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE if is_too_large else answer.error
+        if answer.moves:
+            log_moves("group offsets reset", request.group_id, answer.moves, context)
         return response
 
     # ORDER: a topic that was deleted since its step has lost its offsets, and this commit must not restore them.
@@ -162,6 +166,7 @@ def _commit(
         generation=request.generation_id_or_member_epoch,
         retention_ms=request.retention_time_ms,
         knows_missing_groups=context.api_version >= _MISSING_GROUP_FROM,
+        by=committer_of(context) if request.generation_id_or_member_epoch < 0 else None,
     )
 
 
@@ -182,11 +187,12 @@ def offset_delete(
         for name, row in valid:
             if name in answer.subscribed:
                 row.error_code = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
-        if deleted := sorted({name for name, _ in valid} - answer.subscribed):
-            context.log_change("group offsets deleted", group=request.group_id, topics=deleted)
+        if any(name not in answer.subscribed for name, _ in valid):
+            log_moves("group offsets deleted", request.group_id, answer.moves, context)
         return OffsetDeleteResponse(topics=rows)
 
-    requested = values.OffsetDeleteRequest(request.group_id, tuple((name, row.partition_index) for name, row in valid))
+    partitions = tuple((name, row.partition_index) for name, row in valid)
+    requested = values.OffsetDeleteRequest(request.group_id, partitions, committer_of(context))
     try:
         return context.services.groups.delete_offsets(requested, respond)
     except ClientFault as fault:

@@ -16,8 +16,10 @@ from uuid import UUID
 
 from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
 from automq_broker.groups.coordinator import Decide
+from automq_broker.groups.record_values import Move
 from automq_broker.groups.share import describe as describing
 from automq_broker.handlers.authorization import Operation, check_topic, topic_named
+from automq_broker.handlers.common.offset_audit import log_moves
 from automq_broker.handlers.context import RequestContext, ShareServices
 from automq_broker.handlers.find_coordinator import create_coordinators_topic
 from automq_broker.handlers.share.groups import authorized_shares, permitted_shares, view_of
@@ -109,10 +111,11 @@ async def alter(
                 mapped(lambda topic: _altered_topic(topic, states, context), request.topics, _TOPIC_COST)
             )
             if states:
+                before = await _states(request.group_id, shares, context)
                 if context.services.metadata.state.topic(SHARE_STATE_TOPIC) is None:
                     await create_coordinators_topic(SHARE_STATE_TOPIC, context)
                 await shares.calls.call_with_retries(StateCall(Action.RESET, request.group_id, states))
-                context.log_change("share group offsets altered", group=request.group_id, partitions=len(states))
+                await _audit("share group offsets altered", request.group_id, before, states, context)
     except ClientFault as fault:
         return k91.AlterShareGroupOffsetsResponse(error_code=fault.code, error_message=fault.message or None)
     return k91.AlterShareGroupOffsetsResponse(responses=topics)
@@ -154,7 +157,9 @@ async def delete(
                 mapped(lambda topic: _deleted_topic(topic.topic_name, known, context), request.topics, _TOPIC_COST)
             )
             gone = {topic.topic_id for topic in topics if not topic.error_code}
-            await _forget(request.group_id, [key for key in states if key.topic_id in gone], shares, context)
+            if deleted := {key: ShareState() for key in states if key.topic_id in gone}:
+                await shares.calls.call_with_retries(StateCall(Action.DELETE, request.group_id, deleted))
+                await _audit("share group offsets deleted", request.group_id, states, deleted, context)
     except ClientFault as fault:
         return k92.DeleteShareGroupOffsetsResponse(error_code=fault.code, error_message=fault.message or None)
     return k92.DeleteShareGroupOffsetsResponse(responses=topics)
@@ -189,10 +194,11 @@ async def delete_group(group_id: str, context: RequestContext) -> int:
         return fault.code
 
 
-async def _forget(group_id: str, keys: list[TopicIdPartition], shares: ShareServices, context: RequestContext) -> None:
-    if keys:
-        await shares.calls.call_with_retries(StateCall(Action.DELETE, group_id, dict.fromkeys(keys, ShareState())))
-        context.log_change("share group offsets deleted", group=group_id, partitions=len(keys))
+async def _audit(event: str, group_id: str, before: States, after: States, context: RequestContext) -> None:
+    def move(key: TopicIdPartition) -> Move:
+        return Move(*key, before[key].start_offset if key in before else NO_OFFSET, after[key].start_offset)
+
+    log_moves(event, group_id, await run_sliced(mapped(move, after, _PARTITION_COST)), context)
 
 
 async def _states(group_id: str, shares: ShareServices, context: RequestContext) -> States:

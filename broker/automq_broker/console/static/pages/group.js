@@ -11,6 +11,7 @@ import { number, Table, text } from "../parts/table.js";
 import { lagColumn, stateBadge, withTrends } from "./groups.js";
 import { ResetOffsets } from "./reset.js";
 import { topicLink } from "./topics.js";
+import { UndoReset } from "./undo-reset.js";
 
 const POINTS_MAX = 1440;
 const partitionColumns = (type) => [
@@ -45,18 +46,20 @@ export function Group({ name }) {
       <${Action} label="Delete group" disabled=${!group} content=${DeleteGroup} group=${group} />
       <${Action} label="Reset offsets" disabled=${!group?.topics.length} content=${ResetOffsets} group=${group}
         onDone=${poll.refresh} />
+      <${Action} label="Undo reset" wide disabled=${!group || group.type === "share"} content=${UndoReset} name=${name}
+        hasMembers=${group?.state !== "Empty"} onDone=${poll.refresh} />
     <//>
     <${Loaded} poll=${poll} show=${body} />`;
 }
 
-function DeleteGroup({ group: { name, members } }) {
+function DeleteGroup({ group: { name, type, members } }) {
   const [typed, setTyped] = useState("");
   const hasMembers = members?.length > 0;
   const remove = () => call("delete-group", { group: name }).then(() => go("groups"));
-  return html`<${Form} action="Delete permanently" tone="danger" disabled=${hasMembers || typed !== name} onSubmit=${remove}>
+  return html`<${Form} action="Delete" tone="danger" disabled=${hasMembers || typed !== name} onSubmit=${remove}>
     <${Note} text=${hasMembers && "The group has members. Stop its consumers before you delete it."} />
     <p>This deletes <strong>${name}</strong> and its offsets. A consumer that joins it later starts from the position
-      that its offset reset policy selects.</p>
+      that its offset reset policy selects. ${type !== "share" && "Unless the trash is off, you can restore it from the Groups page."}</p>
     <${Field} label="Type the group's name" onInput=${(event) => setTyped(event.target.value)} />
   <//>`;
 }

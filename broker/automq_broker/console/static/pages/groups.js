@@ -7,6 +7,7 @@ import { html } from "../lib/ui.js";
 import { Badge, Card, Heading, Loaded, Note } from "../parts/blocks.js";
 import { Sparkline } from "../parts/chart.js";
 import { number, Table, text } from "../parts/table.js";
+import { DeletedGroups } from "./undo-reset.js";
 
 const TREND_POINTS = 60;
 const TONES = { Stable: "good", Empty: "plain", Dead: "plain" };
@@ -66,7 +67,8 @@ function groupTable(poll, columns, empty) {
 export function Groups() {
   const poll = useGroups("groups", {});
   return html`<${Heading} title="Groups" about=${poll.data && plural(poll.data.groups.length, "group")} />
-    ${groupTable(poll, COLUMNS, "No groups yet.")}`;
+    ${groupTable(poll, COLUMNS, "No groups yet.")}
+    <${DeletedGroups} />`;
 }
 
 export function TopicGroups({ topic }) {

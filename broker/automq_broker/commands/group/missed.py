@@ -1,0 +1,76 @@
+"""Finds and prints the records that each group has missed while they were removed, for `automq topic undelete`."""
+
+import time
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+import click
+
+from automq_broker.commands.common.kafka_client import RETRY_S, Cluster, is_given
+from automq_broker.commands.common.output import counted, echo, print_table
+from automq_broker.commands.group.non_consumer_groups import run_call
+from automq_broker.console import former_offsets
+from automq_broker.contract.removed_resource import RemovedRecords
+from automq_broker.contract.terminal import shell_word
+from automq_broker.kernel.errors import Refused
+
+_POLL_S: Final = 0.5
+_ROWS_MAX: Final = 20
+
+
+class MissedRecords(NamedTuple):
+    """The groups of `console.former_offsets.missed`. `notes` says why groups may be missing from them."""
+
+    groups: list[dict[str, Any]]
+    notes: list[str]
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the result for --json."""
+        return self._asdict()
+
+
+def missed_records(cluster: Cluster, removed: RemovedRecords) -> MissedRecords:
+    """Return what each group has or may have missed of a topic's removed records. A failure becomes a note.
+
+    ORDER: call this before the undeletion. Afterwards, a commit that passes those offsets leaves no trace.
+    """
+    cluster = cluster.with_deadline()
+    request = former_offsets.Missed(topic=removed.topic, partitions=removed.partitions)
+    call = partial(former_offsets.missed, options=_connection_options())
+    while True:
+        try:
+            found = MissedRecords(**run_call(cluster, call, request))
+        except Refused as refused:
+            return MissedRecords([], [str(refused)])
+        if set(found.notes) <= {former_offsets.NOT_ALL_VISIBLE} or cluster.elapsed_s() >= RETRY_S / 2:
+            return found
+        time.sleep(_POLL_S)
+
+
+def print_missed(found: MissedRecords) -> None:
+    """Print each group's missed offsets, and the command that rewinds it."""
+    for group in found.groups:
+        rows = group["partitions"]
+        verb = "has passed" if any(each["has_jumped"] for each in rows) else "may have passed"
+        amount = counted(sum(each["end_offset"] - each["start_offset"] for each in rows), "removed record")
+        echo(f"Group {shell_word(group['group'])} {verb} up to {amount} in {counted(len(rows), 'partition')}.")
+        if len(rows) <= _ROWS_MAX:
+            cells = (
+                (each["partition"], each["start_offset"], each["end_offset"] - 1, each["committed"]) for each in rows
+            )
+            print_table("", ("partition ", "first offset ", "last offset ", "committed "), cells)
+        echo("To read them, stop its consumers and run:", f"  {group['command']}")
+    if found.groups:
+        echo("A rewound group also repeats the records that it has read since.")
+    elif not found.notes:
+        echo("No group with committed offsets has missed these records.")
+    for note in found.notes:
+        echo(f"Groups may be missing from this list: {note}.")
+
+
+def _connection_options() -> list[str]:
+    """Return the connection options that the running command was given, for a command that it prints."""
+    if (context := click.get_current_context(silent=True)) is None:
+        return []
+    given = filter(is_given, ("bootstrap_server", "command_config"))
+    return [word for each in given for word in (f"--{each.replace('_', '-')}", str(context.params[each]))]

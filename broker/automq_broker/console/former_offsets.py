@@ -1,0 +1,181 @@
+"""The web console's API calls that undo an offset reset, and find the groups that have missed removed records.
+
+`automq group undo-reset` and `automq topic undelete` use them too. They read `contract.resets_resource`.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, Final
+
+from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
+from automq_broker.console import topics
+from automq_broker.console.groups import GroupRequest, coordinator_of, list_at
+from automq_broker.console.kafka.client import Client, TopicPartition
+from automq_broker.console.values import ROW_COST, EmptyRequest, Json, Offset, TopicRequest
+from automq_broker.contract import removed_resource, resets_resource
+from automq_broker.contract.removed_resource import RemovedOffsets, RemovedRecords
+from automq_broker.contract.resets_resource import Jump, SavedChange, UndoneOffset
+from automq_broker.contract.terminal import shell_command
+from automq_broker.groups.offsets_topic import GROUPS_TOPIC
+from automq_broker.kafka_client.connection import Address, checked
+from automq_broker.kernel.errors import ClientFault, Refused, Retry
+from automq_broker.kernel.steps import mapped
+from automq_broker.metadata.rows import ResourceType
+from automq_broker.security.acls import Operation
+from automq_broker.wire.apis import k32_describe_configs as k32
+from automq_broker.wire.apis import k44_incremental_alter_configs as k44
+from automq_broker.wire.apis.k60_describe_cluster import DescribeClusterRequest
+from automq_broker.wire.codes import ErrorCode
+
+_PARSE_COST: Final = 3 * ROW_COST
+_OFFSETS_PER_WORD: Final = 1000
+"""Linux limits one argument of a command to 128 KiB."""
+_NOT_OFFERED: Final = "the broker cannot do this: it is not an AutoMQ broker, or is from an earlier release"
+NOT_ALL_VISIBLE: Final = "without the DESCRIBE permission on the cluster, you see only the groups that you may describe"
+
+
+class Undo(GroupRequest):
+    """A request about the undo of a group's changes from `since_ms` on, or else of its last reset or deletion."""
+
+    since_ms: Offset | None = None
+
+    @property
+    def resource_name(self) -> str:
+        """The config resource that stands for this undo."""
+        return f"{resets_resource.PREFIX}{'' if self.since_ms is None else self.since_ms}:{self.group}"
+
+
+class Missed(TopicRequest):
+    """A request for the groups that have missed these offsets, or else those that are removed from the topic now."""
+
+    partitions: Sequence[RemovedOffsets] | None = None
+
+
+async def plan(client: Client, request: Undo) -> Json:
+    """Return a group's `changes`, newest first, and what the undo would do in its `partitions`."""
+    rows = await _entries(client, request.resource_name, await coordinator_of(client, request.group))
+
+    async def parsed(prefix: str, model: type[SavedChange | UndoneOffset]) -> list[Json]:
+        values = [row.value for row in rows if row.name.startswith(prefix)]
+        return await run_sliced(mapped(lambda each: model.model_validate_json(each).model_dump(), values, _PARSE_COST))
+
+    return {
+        "changes": await parsed(resets_resource.CHANGE, SavedChange),
+        "partitions": await parsed(resets_resource.PARTITION, UndoneOffset),
+    }
+
+
+async def undo(client: Client, request: Undo) -> Json:
+    """Give a group its former offsets. The coordinator refuses while the group has members."""
+    entry = k44.AlterableConfig(name=resets_resource.UNDO, config_operation=0, value="")
+    resource = k44.AlterConfigsResource(
+        resource_type=ResourceType.TOPIC, resource_name=request.resource_name, configs=[entry]
+    )
+    coordinator = await coordinator_of(client, request.group)
+    response = await client.send_request(k44.IncrementalAlterConfigsRequest(resources=[resource]), coordinator)
+    checked(response.responses[0])
+    return {}
+
+
+async def deleted_groups(client: Client, _: EmptyRequest) -> Json:
+    """List the deleted groups that can be brought back. `notes` says why some may be missing."""
+    rows, notes = await _entries_of_all(client, resets_resource.DELETED_PREFIX, (await client.metadata([])).brokers)
+
+    def described(row: Any) -> Json:
+        return {"name": row.name, **SavedChange.model_validate_json(row.value).model_dump()}
+
+    return {"groups": await run_sliced(mapped(described, rows, _PARSE_COST)), "notes": notes}
+
+
+async def missed(client: Client, request: Missed, options: Sequence[str] = ()) -> Json:
+    """List the `groups` that have or may have missed removed records. `notes` says why some may be missing.
+
+    Each group has the command that rewinds it, with the connection `options`. It names the offsets, so it works at any time.
+
+    ORDER: the jumps are read after the committed offsets, so a group that jumps meanwhile is in one of the two.
+    """
+    removed = request.partitions
+    if removed is None:
+        (entry,) = await topics.config_rows(client, removed_resource.PREFIX + request.topic)
+        removed = RemovedRecords.model_validate_json(entry.value).partitions
+    ranges = {TopicPartition(request.topic, each.partition): each for each in removed}
+    metadata = await client.metadata([GROUPS_TOPIC])
+    lists = await asyncio.gather(*(list_at(client, (broker.host, broker.port)) for broker in metadata.brokers))
+    rows, notes = await _entries_of_all(client, resets_resource.JUMPS_PREFIX + request.topic, metadata.brokers)
+    notes += [each.note for each in lists if each.note]
+    notes += ["the offsets of some groups cannot be read" for each in lists if len(each.committed) < len(each.groups)]
+    if offline := sum(row.leader_id < 0 for topic in metadata.topics for row in topic.partitions):
+        notes.append(f"{offline} partitions of {GROUPS_TOPIC} have no leader")
+    rights = await client.send_request(DescribeClusterRequest(include_cluster_authorized_operations=True))
+    if not rights.cluster_authorized_operations & 1 << Operation.DESCRIBE:
+        notes.append(NOT_ALL_VISIBLE)
+    jumps: dict[tuple[str, int], list[Jump]] = {}
+    groups, slicer = {}, TimeSlicer()
+    for row in rows:
+        jump = Jump.model_validate_json(row.value)
+        jumps.setdefault((jump.group, jump.partition), []).append(jump)
+        await slicer.spend(_PARSE_COST)
+    for listed, row in ((each, row) for each in lists for row in each.groups):
+        holes, name = [], row.group_id
+        for key, position in listed.committed.get(name, {}).items() if row.group_type.lower() != "share" else ():
+            if key in ranges and (hole := _hole(ranges[key], position.offset, jumps.get((name, key.partition), ()))):
+                holes.append(hole)
+            await slicer.spend(ROW_COST)
+        if holes:
+            holes.sort(key=lambda each: each["partition"])
+            command = _rewind_command(name, request.topic, holes, options)
+            has_members = row.group_state not in ("Empty", "Dead")
+            groups[name] = {"group": name, "has_members": has_members, "partitions": holes, "command": command}
+        await slicer.spend(ROW_COST)
+    return {"groups": [groups[name] for name in sorted(groups)], "notes": list(dict.fromkeys(notes))}
+
+
+def _hole(removed: RemovedOffsets, committed: int, jumps: Sequence[Jump]) -> Json | None:
+    """Return the span of the removed offsets that a group has passed or not yet reached, or None if there are none."""
+    spans = [(each.start_offset, each.end_offset) for each in jumps if each.start_offset < committed]
+    spans = [(start, end) for start, end in spans if start < removed.end_offset and end > removed.start_offset]
+    has_jumped = bool(spans)
+    if committed < removed.end_offset:
+        spans.append((committed, removed.end_offset))
+    if not spans:
+        return None
+    return {
+        "partition": removed.partition,
+        "start_offset": max(removed.start_offset, min(start for start, _ in spans)),
+        "end_offset": min(removed.end_offset, max(end for _, end in spans)),
+        "committed": committed,
+        "has_jumped": has_jumped,
+    }
+
+
+def _rewind_command(group: str, topic: str, holes: Sequence[Json], options: Sequence[str]) -> str:
+    words, pairs = ["--topic", topic], [f"{each['partition']}={each['start_offset']}" for each in holes]
+    for first in range(0, len(pairs), _OFFSETS_PER_WORD):
+        words += ["--offsets", ",".join(pairs[first : first + _OFFSETS_PER_WORD])]
+    return shell_command("automq group reset-offsets", group, options=[*words, "--execute", *options])
+
+
+async def _entries(client: Client, name: str, address: Address) -> list[Any]:
+    resource = k32.DescribeConfigsResource(
+        resource_type=ResourceType.TOPIC, resource_name=name, configuration_keys=None
+    )
+    (result,) = (await client.send_request(k32.DescribeConfigsRequest(resources=[resource]), address)).results
+    if result.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION:
+        raise Refused(_NOT_OFFERED)
+    return list(checked(result).configs)
+
+
+async def _entries_of_all(client: Client, name: str, brokers: Sequence[Any]) -> tuple[list[Any], list[str]]:
+    """Return a resource's entries from all brokers, and a note for each that fails. Raises ClientFault for a denial."""
+    notes = []
+
+    async def at(broker: Any) -> list[Any]:
+        try:
+            return await _entries(client, name, (broker.host, broker.port))
+        except (ClientFault, Refused, Retry) as error:
+            if isinstance(error, ClientFault) and error.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                raise
+            notes.append(f"broker {broker.node_id}: {error}")
+            return []
+
+    return [row for rows in await asyncio.gather(*map(at, brokers)) for row in rows], notes

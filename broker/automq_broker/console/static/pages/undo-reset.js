@@ -1,0 +1,81 @@
+// The form that undoes an offset reset or a deletion, and the list of deleted groups that can be brought back.
+import { call } from "../lib/api.js";
+import { count, dateTime, plural, sum } from "../lib/format.js";
+import { SLOW_POLL_MS, usePoll } from "../lib/poll.js";
+import { go } from "../lib/route.js";
+import { html, useState } from "../lib/ui.js";
+import { Card, Loaded, Note } from "../parts/blocks.js";
+import { Dialog, Form, Select } from "../parts/forms.js";
+import { number, Table, text } from "../parts/table.js";
+
+const KINDS = { reset: "Reset", deletion: "Deletion", undo: "Undo", commit: "First commit of a consumer" };
+const known = (value) => (value === null ? "unknown" : count(value));
+const COLUMNS = [
+  text("Topic", (row) => row.topic),
+  number("Partition", (row) => row.partition),
+  number("Current", (row) => row.current),
+  number("New", (row) => row.offset),
+  number("Missed", (row) => row.missed, known),
+  number("Repeated", (row) => row.repeated, known),
+];
+
+export function UndoReset({ name, hasMembers, onDone, close }) {
+  const [since, setSince] = useState(null);
+  const done = () => {
+    onDone();
+    close();
+  };
+  return html`<${Plan} key=${since} name=${name} since=${since} onChoose=${setSince} hasMembers=${hasMembers} onDone=${done} />`;
+}
+
+function Plan({ name, since, onChoose, hasMembers, onDone }) {
+  const poll = usePoll(
+    (signal) => call("undo-plan", { group: name, since_ms: since }, signal),
+    () => SLOW_POLL_MS,
+  );
+  function show({ changes, partitions }) {
+    if (!changes.length) return html`<p>No offsets of this group were reset or deleted within the trash's time.</p>`;
+    const chosen = since ?? changes.find((each) => each.is_chosen)?.time_ms ?? "";
+    const options = changes.map((each) => [each.time_ms, `${dateTime(each.time_ms)}: ${KINDS[each.kind]} by ${each.by}`]);
+    const expired = sum(partitions, (row) => row.expired);
+    const undo = () => call("undo-reset", { group: name, since_ms: chosen }).then(onDone);
+    return html`<${Form} action="Undo" tone="danger" disabled=${hasMembers || !partitions.length} onSubmit=${undo}>
+      <${Note} text=${hasMembers && "The group has members. Stop its consumers before you undo a reset."} />
+      <${Note} text=${expired > 0 && `The log no longer has ${plural(expired, "record")} after the former offsets.`} />
+      <${Select} label="Go back to before" value=${chosen} options=${chosen ? options : [["", "Choose a change"], ...options]}
+        onChange=${(event) => onChoose(Number(event.target.value) || null)} />
+      <${Table} label="Preview" columns=${COLUMNS} rows=${partitions} empty="No offset would change." sorted />
+      <p>The group reads the records that it has missed, and repeats those that it has read since.</p>
+    <//>`;
+  }
+  return html`<${Loaded} poll=${poll} show=${show} />`;
+}
+
+export function DeletedGroups() {
+  const { data } = usePoll(
+    (signal) => call("deleted-groups", {}, signal),
+    () => SLOW_POLL_MS,
+  );
+  const [name, setName] = useState(null);
+  if (!data?.groups.length) return null;
+  const close = () => setName(null);
+  const columns = [
+    text("Group", (row) => row.name),
+    number("Deleted", (row) => row.time_ms, dateTime),
+    text("By", (row) => row.by),
+    number("Restorable until", (row) => row.deadline_ms, dateTime),
+    text(
+      "Actions",
+      () => "",
+      (_, row) => html`<button onClick=${() => setName(row.name)}>Restore</button>`,
+    ),
+  ];
+  return html`<${Card} title="Deleted groups">
+      ${data.notes.map((note) => html`<${Note} text="Groups may be missing: ${note}" />`)}
+      <${Table} label="Deleted" columns=${columns} rows=${data.groups} sorted />
+    <//>
+    ${name !== null &&
+    html`<${Dialog} title="Restore group" wide onClose=${close}>
+      <${UndoReset} name=${name} onDone=${() => go("group", { name })} close=${close} />
+    <//>`}`;
+}

@@ -1,0 +1,291 @@
+"""Keeps the offsets that a reset or a deletion has replaced, for the trash's time, so that they can be brought back.
+
+Flink and consumers that call assign() commit exactly as admin clients do. A commit from outside the group therefore counts
+as a reset only where it lowers an offset, or changes one that another connection wrote. So a standalone consumer's first
+commit on a connection is saved too. When that connection advances an offset again, the change is marked as a COMMIT.
+
+A commit that passes the end of a partition's hidden records (`metadata.hidden`) is saved as a JUMP. Jumps are never
+undone; they tell which records a group has missed.
+
+ORDER: the former offsets are appended before the change, which usually shares their batch. A large change that fails may
+leave them behind, and undoing it then restores the offsets that the group had at that time.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from automq_broker.groups.messages import Committer
+from automq_broker.groups.pending_writes import PendingWrites
+from automq_broker.groups.record_values import (
+    NO_OFFSET,
+    Change,
+    ChangeKind,
+    ChangeRecord,
+    CommittedOffset,
+    Move,
+    OffsetRecord,
+)
+from automq_broker.groups.topic_metadata import Trash
+from automq_broker.wire.codes import ErrorCode
+
+if TYPE_CHECKING:
+    from automq_broker.groups.context import AnyGroup, EventContext
+
+T = TypeVar("T")
+
+_PIECE_CHARACTERS: Final = 50_000
+"""The size of one record or append. It stays below `max.message.bytes`, and its work within one loop iteration."""
+_MOVE_CHARACTERS: Final = 100
+_MOVES_PER_PARTITION: Final = 8
+_MOVES_MIN: Final = 1000
+"""A group keeps this many moves, or `_MOVES_PER_PARTITION` if that is more. Beyond that, its oldest changes are dropped."""
+_JUMPS_MAX: Final = 4
+"""A partition keeps this many jumps of a group. Beyond that, the oldest two are merged."""
+_NAME_MAX: Final = 300
+
+_Key = tuple[str, int]
+
+
+@dataclass(slots=True)
+class _History:
+    """One group's durable records, by their keys. They outlive the group."""
+
+    group_id: str
+    changes: dict[_Key, Change] = field(default_factory=dict)
+    jumps: dict[_Key, Change] = field(default_factory=dict)
+    writes: PendingWrites = field(default_factory=PendingWrites)
+    moves: int = 0
+    """The number of moves in `changes`."""
+    moves_max: int = _MOVES_MIN
+    last_ms: int = 0
+    """The time of the newest change. Times identify changes, so each is higher than the one before."""
+    unproven: dict[int, int] = field(default_factory=dict)
+    """By connection, the time of a reset that may turn out to be a consumer's commit."""
+
+    def apply(self, record: ChangeRecord) -> None:
+        """Apply a record or tombstone."""
+        key, new = (record.name, record.number), record.value
+        self.jumps.pop(key, None)
+        if (old := self.changes.pop(key, None)) is not None:
+            self.moves -= len(old.moves)
+        if new is not None and new.kind is ChangeKind.JUMP:
+            self.jumps[key] = new
+        elif new is not None:
+            self.changes[key] = new
+            self.moves += len(new.moves)
+            self.last_ms = max(self.last_ms, new.time_ms)
+
+
+class FormerOffsets:
+    """Saves and expires the former offsets of the groups of one `__consumer_offsets` partition."""
+
+    def __init__(self, trash: Trash | None) -> None:
+        self._trash = trash
+        self._groups: dict[str, _History] = {}
+
+    def load(self, record: ChangeRecord) -> None:
+        """Add a stored record."""
+        history = self._history(record.group_id)
+        history.apply(record)
+        history.moves_max = max(history.moves_max, history.moves)
+
+    def group_ids(self) -> list[str]:
+        """Return the ids of the groups that have former offsets."""
+        return list(self._groups)
+
+    def changes(self, group_id: str) -> list[Change]:
+        """Return a group's changes, oldest first. A large one comes in several pieces with the same time."""
+        history = self._groups.get(group_id)
+        return [] if history is None else sorted(history.changes.values(), key=lambda each: each.time_ms)
+
+    def jumps(self, group_id: str) -> list[Change]:
+        """Return a group's jumps, with one item for each partition."""
+        return list(self._groups[group_id].jumps.values()) if group_id in self._groups else []
+
+    def before_commit(
+        self, context: "EventContext", group: "AnyGroup", records: Sequence[OffsetRecord], by: Committer | None
+    ) -> tuple[Move, ...]:
+        """Save what a commit is about to replace, and return its moves if it is a reset. `by` is None for a member."""
+        self._save_jumps(context, group, records)
+        if by is None:
+            return ()
+        moves = _resets(records, by, group.offsets.get)
+        if moves and not group.writes.are_settled:
+            coming = {(each.topic, each.partition): each.value for each in group.writes.commits()}
+            moves = _resets(records, by, lambda *key: coming.get(key) or group.offsets.get(*key))
+        if moves:
+            self._save(context, group, by, by.kind or ChangeKind.RESET, moves)
+        elif (history := self._groups.get(group.group_id)) is not None and by.connection_id in history.unproven:
+            self._mark_if_advanced(context, history, group, records, by)
+        return moves
+
+    def before_deletion(
+        self, context: "EventContext", group: "AnyGroup", tombstones: Sequence[OffsetRecord], by: Committer | None
+    ) -> tuple[Move, ...]:
+        """Save the offsets that a client is about to delete, and return them. `by` is None when they expire."""
+        if by is None:
+            return ()
+        topics = {name: context.topics.find(name) for name in {each.topic for each in tombstones}}
+        ids = {name: topic.topic_id for name, topic in topics.items() if topic}  # old offsets have no topic id
+        found = [(each, old) for each in tombstones if (old := group.offsets.get(each.topic, each.partition))]
+        moves = [Move(ids.get(t.topic, v.topic_id), t.partition, v.offset, NO_OFFSET, v.metadata) for t, v in found]
+        if moves:
+            self._save(context, group, by, ChangeKind.DELETION, moves)
+        return tuple(moves)
+
+    def expire(self, context: "EventContext", group_id: str) -> int:
+        """Delete a group's records whose time has passed, and return the number of records that it had."""
+        history = self._groups.get(group_id)
+        if history is None or self._trash is None or not history.writes.are_settled:
+            return 0  # ORDER: a tombstone must not follow a record that it has not seen
+        until_ms = context.now.deletion_ms - self._trash.undo_ms()
+        keys = [key for key, each in history.changes.items() if each.time_ms <= until_ms]
+        for key, each in history.jumps.items():
+            last = each.moves[-1]
+            if each.time_ms <= until_ms and last.after - 1 not in self._trash.hidden(last.topic_id, last.partition):
+                keys.append(key)
+        history.unproven = {key: time_ms for key, time_ms in history.unproven.items() if time_ms > until_ms}
+        self._write(context, history, [ChangeRecord(group_id, *key, None) for key in keys])
+        return len(history.changes) + len(history.jumps)
+
+    def _save(
+        self, context: "EventContext", group: "AnyGroup", by: Committer, kind: ChangeKind, moves: Sequence[Move]
+    ) -> None:
+        if self._trash is None or not self._trash.undo_ms():
+            return
+        history = self._history(group.group_id)
+        time_ms = history.last_ms = max(context.now.wall_ms, history.last_ms + 1)
+        history.moves_max = max(history.moves_max, _MOVES_PER_PARTITION * max(len(group.offsets), len(moves)))
+        name = f"{by.principal} ({by.client_id})"[:_NAME_MAX]
+        records = [
+            ChangeRecord(group.group_id, str(time_ms), number, Change(kind, time_ms, name, piece))
+            for number, piece in enumerate(in_pieces(moves))
+        ]
+        if kind is ChangeKind.RESET and by.kind is None and all(each.after > each.before for each in moves):
+            history.unproven[by.connection_id] = time_ms
+        if len(history.unproven) > history.moves_max:
+            del history.unproven[next(iter(history.unproven))]
+        self._write(context, history, [*records, *_dropped(history, len(moves)), *_rewound_jumps(history, moves)])
+
+    def _mark_if_advanced(
+        self,
+        context: "EventContext",
+        history: _History,
+        group: "AnyGroup",
+        records: Sequence[OffsetRecord],
+        by: Committer,
+    ) -> None:
+        """Mark a connection's reset as a COMMIT if this commit advances an offset, as a consumer does."""
+        name = str(history.unproven[by.connection_id])
+        pairs = ((group.offsets.get(each.topic, each.partition), each.value) for each in records)
+        if history.writes.are_settled and any(old and new and new.offset > old.offset for old, new in pairs):
+            del history.unproven[by.connection_id]
+            marked: list[ChangeRecord] = []
+            while (piece := history.changes.get((name, len(marked)))) is not None:
+                marked.append(ChangeRecord(group.group_id, name, len(marked), replace(piece, kind=ChangeKind.COMMIT)))
+            self._write(context, history, marked)
+
+    def _save_jumps(self, context: "EventContext", group: "AnyGroup", records: Sequence[OffsetRecord]) -> None:
+        """COST: one lookup for each topic, unless it has hidden records.
+
+        A transaction's jump is saved at once. If it aborts, the group's offset shows that the jump did not happen.
+        """
+        if (trash := self._trash) is None:
+            return
+        hiding = set(filter(trash.has_hidden, {each.topic for each in records}))
+        saved = []
+        for record in records if hiding else ():
+            old, new = group.offsets.get(record.topic, record.partition), record.value
+            if record.topic not in hiding or old is None or new is None or not 0 <= old.offset < new.offset:
+                continue
+            if (hidden := trash.hidden(new.topic_id, record.partition)) and old.offset < hidden.stop <= new.offset:
+                key = str(new.topic_id), record.partition
+                earlier = self._history(group.group_id).jumps.get(key)
+                moves = [each for each in (earlier.moves if earlier else ()) if each.before < old.offset]
+                moves.append(Move(new.topic_id, record.partition, old.offset, hidden.stop))
+                if len(moves) > _JUMPS_MAX:
+                    moves[:2] = [moves[0]._replace(after=moves[1].after)]
+                jump = Change(ChangeKind.JUMP, context.now.wall_ms, "", tuple(moves))
+                saved.append(ChangeRecord(group.group_id, *key, jump))
+        if saved:
+            self._write(context, self._history(group.group_id), saved)
+
+    def _write(self, context: "EventContext", history: _History, records: Sequence[ChangeRecord]) -> None:
+        def append(piece: tuple[ChangeRecord, ...]) -> None:
+            def stored(_: "EventContext", fault: ErrorCode) -> None:
+                for record in piece if fault is ErrorCode.NONE else ():
+                    history.apply(record)
+                if history.writes.are_settled and not history.changes and not history.jumps:
+                    del self._groups[history.group_id]
+
+            context.append(history, piece, stored)
+
+        for piece in _pieces(records, _record_size):
+            append(piece)
+
+    def _history(self, group_id: str) -> _History:
+        if group_id not in self._groups:
+            self._groups[group_id] = _History(group_id)
+        return self._groups[group_id]
+
+
+def _resets(
+    records: Sequence[OffsetRecord], by: Committer, lookup: Callable[[str, int], CommittedOffset | None]
+) -> tuple[Move, ...]:
+    """Return the moves of a commit that count as a reset. An undo has one for each partition, so it always leaves a trace."""
+    moves = []
+    for record in records:
+        old, new = lookup(record.topic, record.partition), record.value
+        if old is None and by.kind is not ChangeKind.UNDO:
+            continue
+        assert new is not None
+        old = old or CommittedOffset(NO_OFFSET)
+        is_own = by.kind is None and old.connection_id == by.connection_id
+        if by.kind is ChangeKind.UNDO or new.offset < old.offset or (new.offset > old.offset and not is_own):
+            moves.append(Move(new.topic_id, record.partition, old.offset, new.offset, old.metadata))
+    return tuple(moves)
+
+
+def _dropped(history: _History, added: int) -> Iterator[ChangeRecord]:
+    """Yield the tombstones of whole changes that make room for `added` moves: consumers' commits first, then the oldest."""
+    excess, last_ms = history.moves + added - history.moves_max, None
+    rows = history.changes.items() if excess > 0 else ()
+    for key, each in sorted(rows, key=lambda row: (row[1].kind is not ChangeKind.COMMIT, row[1].time_ms)):
+        if excess <= 0 and each.time_ms != last_ms:
+            return
+        excess, last_ms = excess - len(each.moves), each.time_ms
+        yield ChangeRecord(history.group_id, *key, None)
+
+
+def _rewound_jumps(history: _History, moves: Iterable[Move]) -> Iterator[ChangeRecord]:
+    """Yield the records that forget the jumps before which a reset puts the group, because it now reads those records."""
+    for move in moves if history.jumps else ():
+        key = str(move.topic_id), move.partition
+        if 0 <= move.after < move.before and (jumps := history.jumps.get(key)) is not None:
+            left = tuple(each for each in jumps.moves if each.before < move.after)
+            if left != jumps.moves:
+                yield ChangeRecord(history.group_id, *key, replace(jumps, moves=left) if left else None)
+
+
+def in_pieces(moves: Iterable[Move]) -> Iterator[tuple[Move, ...]]:
+    """Split moves so that each part fits one record, and a commit of their former offsets fits one batch."""
+    return _pieces(moves, lambda move: _MOVE_CHARACTERS + len(move.metadata))
+
+
+def _record_size(record: ChangeRecord) -> int:
+    value = record.value
+    is_piece = value is not None and value.kind is not ChangeKind.JUMP
+    return _PIECE_CHARACTERS if is_piece else 2 * _MOVE_CHARACTERS + len(record.group_id)
+
+
+def _pieces(items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[tuple[T, ...]]:
+    piece: list[T] = []
+    size = 0
+    for item in items:
+        piece.append(item)
+        if (size := size + size_of(item)) >= _PIECE_CHARACTERS:
+            yield tuple(piece)
+            piece, size = [], 0
+    if piece:
+        yield tuple(piece)
