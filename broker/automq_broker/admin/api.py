@@ -23,6 +23,7 @@ from automq_broker.admin.cluster_actions import ClusterActions, SavingCopy, Unkn
 from automq_broker.admin.cost import ClusterCost
 from automq_broker.admin.failover_report import FailoverReport
 from automq_broker.admin.http import Handler, Request, Response, Routes, describe_validation_error, problem
+from automq_broker.admin.import_calls import ImportCalls, ImportRequest
 from automq_broker.admin.openapi import description
 from automq_broker.admin.point_calls import PointCalls, PointRefused, PointRequest, list_points
 from automq_broker.admin.policy_actions import policies
@@ -76,6 +77,7 @@ class ClusterApi:
         self._groups: GroupCoordinators | None = None
         self._erasure: ClusterErasure | None = None
         self._points: PointCalls | None = None
+        self._imports: ImportCalls | None = None
         self._node_id = node_id
         self._decisions = decisions
         self._token = token
@@ -105,6 +107,7 @@ class ClusterApi:
         self._metadata = metadata
         self._balancer = balancer
         self._cost = cost
+        self._imports = ImportCalls(metadata, self._clock, configs)
         self._controller = controller
         self._actions = ClusterActions(
             metadata, self._decisions, balancer, sweeper, self._clock, configs, self._node_id, query_quorum
@@ -200,6 +203,8 @@ class ClusterApi:
             return await _started(self._erasure).request(question)
         if isinstance(question, PointRequest):
             return await _started(self._points).change(question)
+        if isinstance(question, ImportRequest):
+            return await _started(self._imports).change(question)
         return await _act(actions, question)
 
     async def _link_work(self, call: admin.Call, request: Request) -> admin.Answer:

@@ -65,8 +65,13 @@ async def change_trash(actions: TrashActions, request: TrashRequest) -> Restored
         change = actions.purge if isinstance(request, PurgeRequest) else actions.release
         return TrashChanged(is_changed=await change(request.topic_id))
     except ClientFault as fault:
-        if fault.code in (trash.NOT_SETTLED, ErrorCode.BROKER_NOT_AVAILABLE):
-            raise Retry(fault.message, 1.0) from fault
-        if fault.code in _REFUSALS:
-            raise TrashRefused(fault.message, _REFUSALS[fault.code]) from fault
+        if (refusal := refusal_of(fault)) is not None:
+            raise refusal from fault
         raise
+
+
+def refusal_of(fault: ClientFault) -> Retry | TrashRefused | None:
+    """Return the admin API's error for a refusal by the controller, or None if the request is simply invalid."""
+    if fault.code in (trash.NOT_SETTLED, ErrorCode.BROKER_NOT_AVAILABLE):
+        return Retry(fault.message, 1.0)
+    return TrashRefused(fault.message, _REFUSALS[fault.code]) if fault.code in _REFUSALS else None

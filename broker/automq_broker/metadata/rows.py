@@ -57,7 +57,11 @@ FORMER_CONFIGS_CONFIG: Final = "automq.former.configs"
 UNDELETIONS_CONFIG: Final = "automq.undeletions"
 """The hidden config that counts how often a topic's hidden records were brought back. See `hidden`."""
 
+IMPORT_CONFIG: Final = "automq.import"
+"""The hidden config that says where an imported topic comes from. See `imports`."""
+
 _HIDDEN_CONFIGS: Final = (
+    IMPORT_CONFIG,
     FORMER_CONFIGS_CONFIG,
     UNDELETIONS_CONFIG,
     REPLICATION_CONFIG,

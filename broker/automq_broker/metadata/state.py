@@ -37,10 +37,22 @@ from automq_broker.metadata.commands import (
     TakeOverNode,
     UnfenceNode,
 )
-from automq_broker.metadata.control import copies, hidden, links, nodes, objects, points, streams, topics, trash
+from automq_broker.metadata.control import (
+    copies,
+    hidden,
+    imports,
+    links,
+    nodes,
+    objects,
+    points,
+    streams,
+    topics,
+    trash,
+)
 from automq_broker.metadata.copies import ClearTakenStreams, CloseFromCopy, GrantCopyTakeover, SetFollower
 from automq_broker.metadata.decision import Decision
 from automq_broker.metadata.hidden import ExpireHidden, HideRecords, PurgeHidden, UndeleteRecords
+from automq_broker.metadata.imports import AddToImport, BeginImport
 from automq_broker.metadata.links import (
     ChangeLinkedTopics,
     DeleteLink,
@@ -52,7 +64,7 @@ from automq_broker.metadata.links import (
 from automq_broker.metadata.points import AddPoint, ConfirmPoint, KeepPoint, RemovePoint, UnpinObjects
 from automq_broker.metadata.records import Record
 from automq_broker.metadata.state_tables import StateTables
-from automq_broker.metadata.trash import PurgeTopic, ReleaseHold, RestoreTopic, SettleStream
+from automq_broker.metadata.trash import FinishImport, PurgeTopic, ReleaseHold, RestoreTopic, SettleStream
 
 R = TypeVar("R")
 
@@ -94,6 +106,9 @@ _RULES: Final[dict[type, Callable[[Any, Any], Decision[Any]]]] = {
     PurgeTopic: trash.purge,
     ReleaseHold: trash.release_hold,
     SettleStream: trash.settle,
+    BeginImport: imports.begin,
+    AddToImport: imports.add,
+    FinishImport: trash.restore,
     AddPoint: points.add,
     ConfirmPoint: points.confirm,
     KeepPoint: points.keep,

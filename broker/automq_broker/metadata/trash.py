@@ -73,6 +73,11 @@ class RestoreTopic(Command[None]):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class FinishImport(RestoreTopic):
+    """Asks the controller to restore an unfinished import, which RestoreTopic refuses. See `imports`."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class PurgeTopic(Command[None]):
     """Asks the controller to remove a trashed topic permanently. Raises ClientFault UNKNOWN_TOPIC_ID for any other topic.
 

@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from automq_broker.contract.admin import links, points, topic_policies, trash
+from automq_broker.contract.admin import imports, links, points, topic_policies, trash
 from automq_broker.contract.admin.changes import (
     Balanced,
     BalanceRequest,
@@ -174,6 +174,11 @@ PURGE_TOPIC = _post("purge-topic", trash.PurgeRequest, trash.TrashChanged, "Remo
 RELEASE_HOLD = _post(
     "release-hold", trash.ReleaseHoldRequest, trash.TrashChanged, "Let the records of a restored topic expire again."
 )
+BEGIN_IMPORT = _post(
+    "begin-import", imports.BeginImportRequest, imports.ImportState, "Begin or resume the import of a topic."
+)
+ADD_TO_IMPORT = _post("add-to-import", imports.AddToImportRequest, imports.ImportState, "Add to an import.")
+FINISH_IMPORT = _post("finish-import", imports.FinishImportRequest, imports.ImportState, "Serve an imported topic.")
 ERASE = _post(
     "erase",
     EraseRequest,
@@ -213,6 +218,9 @@ REVERSE_LINK = _post(
 CHANGE_LINK = _post(
     "change-link", links.ChangeLinkRequest, links.LinkActed, "Pause, resume, abort, recopy, drop, or move groups."
 )
+
+IMPORT_CALLS: Final = (BEGIN_IMPORT, ADD_TO_IMPORT, FINISH_IMPORT)
+"""The calls of `automq topic import`, whose models are in `imports`."""
 
 POINT_CALLS: Final = (POINTS, TAKE_POINT, KEEP_POINT, DELETE_POINT)
 """The calls about restore points, whose models are in `points`."""
@@ -262,6 +270,7 @@ CALLS: Final = (
     RESTORE_TOPIC,
     PURGE_TOPIC,
     RELEASE_HOLD,
+    *IMPORT_CALLS,
     *POINT_CALLS,
     RELEASE_EFFECTS,
     RELEASE_CLUSTER_HOLDS,

@@ -71,9 +71,9 @@ def commit(state: StateTables, command: CommitObject, *, owner: int | None = Non
     """
     node = nodes.acting_node(state, command.node_id, command.broker_epoch)
     row = command.object
-    _check_shape(row)
+    check_shape(row)
     record = object_added(row, node.broker_epoch)
-    if (known := _known(state, record)) is not None:
+    if (known := known_content(state, record)) is not None:
         if not known:
             raise _refusal(state, command, f"object {row.object_id} was committed with other content")
         return Decision((), Committed(ends={each.stream_id: _end(state, each.stream_id) for each in row.ranges}))
@@ -113,9 +113,9 @@ def replace(state: StateTables, command: ReplaceObjects) -> Decision[None]:
     records: list[Record] = []
     known = 0
     for row in command.added:
-        _check_shape(row)
+        check_shape(row)
         plain = object_added(row, node.broker_epoch)
-        already = _known(state, plain)
+        already = known_content(state, plain)
         if already is False:
             raise NotMine(f"object {row.object_id} was committed with other content")
         known += already is True
@@ -178,7 +178,7 @@ def forget(state: StateTables, command: ForgetObjects) -> Decision[None]:
     return Decision((ObjectsForgotten(object_ids=array("q", known)),) if known else (), None)
 
 
-def _known(state: StateTables, record: ObjectAdded) -> bool | None:
+def known_content(state: StateTables, record: ObjectAdded) -> bool | None:
     """Return None for a new id, else whether this broker process committed it with the same content."""
     packed = state.object_entries.get(record.object_id)
     if packed is None:
@@ -195,7 +195,8 @@ def _is_leased(state: StateTables, object_id: int, command: CommitObject | Repla
     return block is not None and block.node_id == command.node_id and block.broker_epoch == command.broker_epoch
 
 
-def _check_shape(row: ObjectRow) -> None:
+def check_shape(row: ObjectRow) -> None:
+    """Raise ClientFault unless the object has ranges, and they lie inside it."""
     for each in row.ranges:
         inside = each.position >= 0 and each.length >= 0 and each.position + each.length <= row.size
         if not (0 <= each.start < each.end and inside):

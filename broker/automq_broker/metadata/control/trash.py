@@ -10,7 +10,7 @@ from automq_broker.contract.durability import Durability
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import NodeId
-from automq_broker.metadata import deletion_protection, links, schemas_topic, topic_policies, trash
+from automq_broker.metadata import deletion_protection, imports, links, schemas_topic, topic_policies, trash
 from automq_broker.metadata.configs.table import is_table_config
 from automq_broker.metadata.control import reassignment, streams, topics
 from automq_broker.metadata.decision import Decision
@@ -28,7 +28,7 @@ from automq_broker.metadata.rows import (
 )
 from automq_broker.metadata.state_tables import StateTables
 from automq_broker.metadata.tables import Topic
-from automq_broker.metadata.trash import PurgeTopic, ReleaseHold, RestoreTopic, SettleStream
+from automq_broker.metadata.trash import FinishImport, PurgeTopic, ReleaseHold, RestoreTopic, SettleStream
 from automq_broker.wire.codes import ErrorCode
 
 
@@ -36,8 +36,16 @@ def restore(state: StateTables, command: RestoreTopic) -> Decision[None]:
     """Restore a trashed topic, and assign its settled partitions to brokers."""
     trashed = _trashed(state, command.topic_id)
     topic, is_renamed = state.stored_topics[command.topic_id], command.name != trashed.name
+    is_import = imports.is_unfinished(state, command.topic_id)
+    if is_import != isinstance(command, FinishImport):
+        raise ClientFault(
+            ErrorCode.INVALID_REQUEST,
+            f"The import of '{trashed.name}' is not finished. Run `automq topic import` again, or purge the topic."
+            if is_import
+            else f"Topic '{trashed.name}' was deleted, and is not being imported.",
+        )
     swapped = _check_name(state, command)
-    changed = _check_layout(state, topic, command.name, swapped, is_renamed=is_renamed)
+    changed = _check_layout(state, topic, command.name, swapped, is_renamed=is_renamed or is_import)
     records: list[Record] = []
     if is_renamed:
         _check_may_rename(state, command, trashed)
@@ -50,7 +58,7 @@ def restore(state: StateTables, command: RestoreTopic) -> Decision[None]:
         records += schemas_topic.deleted(swapped.name, command.now_ms)
     new_topic_id = command.new_topic_id if is_renamed else topic.topic_id
     records.append(TopicRestored(topic_id=topic.topic_id, new_topic_id=new_topic_id, name=command.name))
-    records.append(_restored_configs(state, topic, command, changed, is_renamed=is_renamed))
+    records.append(_restored_configs(state, topic, command, changed, is_renamed=is_renamed or is_import))
     return Decision((*records, *_assignments(state, topic, swapped)), None)
 
 
@@ -61,18 +69,23 @@ def _trashed(state: StateTables, topic_id: UUID) -> TrashedTopic:
     return trashed
 
 
-def _check_name(state: StateTables, command: RestoreTopic) -> Topic | None:
-    """Raise ClientFault unless the restored topic can have the name. Return the topic that a swap moves to the trash."""
-    name = command.name
+def check_name_is_usable(state: StateTables, name: str) -> None:
+    """Raise ClientFault unless a topic can leave the trash with this name, without a swap."""
     topics.check_name(name)
     if name in INTERNAL_TOPICS or name == QUORUM_TOPIC:
         raise ClientFault(ErrorCode.INVALID_TOPIC_EXCEPTION, f"'{name}' is the name of an internal topic.")
-    if not command.swaps or name not in state.topic_ids:
-        topics.check_name_is_free(state, name)
-        if (link := links.link_covering_topic(state, name)) is not None:
-            raise ClientFault(
-                ErrorCode.INVALID_TOPIC_EXCEPTION, f"Link {link.name} copies topics named '{name}' from its source."
-            )
+    topics.check_name_is_free(state, name)
+    if (link := links.link_covering_topic(state, name)) is not None:
+        raise ClientFault(
+            ErrorCode.INVALID_TOPIC_EXCEPTION, f"Link {link.name} copies topics named '{name}' from its source."
+        )
+
+
+def _check_name(state: StateTables, command: RestoreTopic) -> Topic | None:
+    """Raise ClientFault unless the restored topic can have the name. Return the topic that a swap moves to the trash."""
+    name = command.name
+    if not command.swaps or name not in state.topic_ids or name in INTERNAL_TOPICS:
+        check_name_is_usable(state, name)
         return None
     swapped = state.stored_topics[state.topic_ids[name]]
     if swapped.is_internal or links.unpromoted(state.configs(ResourceType.TOPIC, name)) is not None:

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from automq_broker.kernel.errors import AutomqError, ClientFault, Corrupt, Fenced, NotMine, Refused, Retry
 from automq_broker.kernel.ids import NodeId, ObjectId, Offset, StreamEpoch, StreamId
-from automq_broker.metadata import commands, copies, hidden, json_rows, links, points, trash
+from automq_broker.metadata import commands, copies, hidden, imports, json_rows, links, points, trash
 from automq_broker.metadata.commands import Command, CommitRefused
 from automq_broker.metadata.records import RANGE_COLUMNS, flatten, join_endpoints, split_endpoints
 from automq_broker.metadata.rows import Endpoint, ObjectRow, PartitionRow, RangeRow, TopicRow
@@ -86,6 +86,9 @@ _COMMANDS: Final[tuple[tuple[int, type, str], ...]] = (
     (48, hidden.ExpireHidden, "stream_id:q start_offset:q now_ms:q undeletions:q"),
     (49, hidden.UndeleteRecords, "now_ms:q since_ms:q sets_hold:? topic_id:u"),
     (50, hidden.PurgeHidden, "now_ms:q topic_id:u"),
+    (51, imports.BeginImport, "now_ms:q partitions:q replication_factor:q topic_id:u name:s origin:s configs:m"),
+    (52, imports.AddToImport, "now_ms:q topic_id:u epochs:i starts:i objects:O"),
+    (53, trash.FinishImport, "now_ms:q topic_id:u new_topic_id:u name:s"),
 )  # fmt: skip
 """(kind, class, fields in byte order).
 

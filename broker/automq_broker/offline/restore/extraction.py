@@ -57,7 +57,7 @@ async def extract(
         await memory.enter(size)
         try:
             try:
-                index = await read_intact(partial(read, row.index_position, row.size), partial(_index, row))
+                index = await read_intact(partial(read, row.index_position, row.size), partial(checked_index, row))
                 slices = await _intact_slices(read, row, index)
             except (NotFound, Corrupt):
                 lost.extend(row.ranges)
@@ -77,7 +77,8 @@ async def extract(
     return stored, lost
 
 
-def _index(row: ObjectRow, tail: Buffer) -> ObjectIndex:
+def checked_index(row: ObjectRow, tail: Buffer) -> ObjectIndex:
+    """Decode an object's index. Raises Corrupt unless it is the one that the metadata records."""
     index = decode_index(tail)
     if index.crc != row.crc:
         raise Corrupt("its index and trailer do not have the CRC that the metadata records")
@@ -87,10 +88,10 @@ def _index(row: ObjectRow, tail: Buffer) -> ObjectIndex:
 async def _intact_slices(read: ReadRange, row: ObjectRow, index: ObjectIndex) -> dict[RangeRow, StreamSlice]:
     """Read and check the blocks and checkpoints of the row's ranges. Adjacent ones are read together."""
     blocks = [blocks_within(index, each.position, each.length) for each in row.ranges]
-    batches = await _intact_blocks(read, (entry for some in blocks for entry in some))
+    batches = await intact_blocks(read, (entry for some in blocks for entry in some))
     owners = {entry.position: piece for piece in index.slices for entry in piece.entries}
     pieces = [owners[each.position] for each in row.ranges if each.checkpoint_length]
-    checkpoints = await _intact_checkpoints(read, pieces)
+    checkpoints = await intact_checkpoints(read, pieces)
     return {
         each: StreamSlice(
             stream_id=each.stream_id,
@@ -107,7 +108,7 @@ async def _intact_slices(read: ReadRange, row: ObjectRow, index: ObjectIndex) ->
     }
 
 
-async def _intact_blocks(read: ReadRange, entries: Iterable[IndexEntry]) -> Mapping[int, Batch]:
+async def intact_blocks(read: ReadRange, entries: Iterable[IndexEntry]) -> Mapping[int, Batch]:
     """Return the intact blocks by position."""
     batches: dict[int, Batch] = {}
     async for entry, data in read_blocks(read, entries):
@@ -121,7 +122,7 @@ async def _intact_blocks(read: ReadRange, entries: Iterable[IndexEntry]) -> Mapp
     return batches
 
 
-async def _intact_checkpoints(read: ReadRange, pieces: list[SliceIndex]) -> Mapping[int, bytes]:
+async def intact_checkpoints(read: ReadRange, pieces: list[SliceIndex]) -> Mapping[int, bytes]:
     """Return the intact checkpoints of these slices by position, usually with one read."""
     if not pieces:
         return {}

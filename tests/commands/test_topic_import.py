@@ -1,4 +1,4 @@
-"""The manual's way to bring one topic back from a restore point, with a group and a transactional producer."""
+"""`automq topic import` with real brokers: from the cluster's own point, and from a backup into another cluster."""
 
 from contextlib import ExitStack
 from pathlib import Path
@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from clients.confluent import read_partition
 from commands.world import Ended, Shell, automq, produce, started
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import OFFSET_INVALID, Consumer, Producer, TopicPartition
 from fakes.processes.broker_process import BrokerProcess
 from fakes.processes.child_process import wait_until
 
@@ -33,7 +33,7 @@ def _in_transaction(broker: BrokerProcess, value: str) -> Producer:
     return producer
 
 
-def test_a_topic_that_lost_its_records_to_retention_comes_back_for_its_clients(tmp_path: Path) -> None:
+def test_a_topic_that_lost_its_records_to_retention_is_imported_beside_it_and_into_staging(tmp_path: Path) -> None:
     (token := tmp_path / "token").write_text("a-token-of-sixteen-characters")
     settings = {"automq.admin.token.file": str(token), "log.retention.check.interval.ms": "200"}
     with ExitStack() as stack:
@@ -55,20 +55,29 @@ def test_a_topic_that_lost_its_records_to_retention_comes_back_for_its_clients(t
         _succeeds(shell("topic", "configs", "orders", "--set", "retention.ms=604800000"))
         produce(live, "orders", ["newer"])
 
-        _succeeds(automq("restore", "--from", tmp_path / "bucket", "--topics", "orders", "--to", tmp_path / "restored"))
-        old = started(tmp_path / "old", str(tmp_path / "restored"))
-        stack.callback(old.stop)
-        _succeeds(shell("topic", "delete", "orders", "--yes"))
-        _succeeds(shell("topic", "restore", "orders", "--as", "orders-newer"))
-        selection = ["--topics", "orders", "--groups", "reports"]
-        _succeeds(automq("link", "create", "old", "--source", old.bootstrap, *selection, *admin))
-        wait_until(lambda: "following" in automq("link", "status", "old", *admin).out, _PATIENCE_S, "the copy")
-        _succeeds(automq("link", "promote", "old", "orders", "--producers-stopped", *admin))
-        _succeeds(automq("link", "delete", "old", *admin))
-        assert shell("topic", "describe", "orders", "--json").json[0]["is_held"]
+        (config := tmp_path / "1.properties").write_text(
+            f"s3.data.buckets={tmp_path / 'bucket'}\nautomq.admin.token.file={token}\n"
+        )
+        command = ["topic", "import", "orders", "--config", config, admin[0]]
+        assert "already exists" in automq(*command).err
+        planned = automq(*command, "--as", "old", "--dry-run", "--json").json
+        assert planned["removed_since"] == [{"partition": 0, "start_offset": 0, "end_offset": 3}]
+        assert shell("topic", "trash", "--json").json == []
+        _succeeds(ended := automq(*command, "--as", "old"))
+        assert "imported topic orders as old: 1 partition" in ended.out
+        assert shell("topic", "describe", "old", "--json").json[0]["is_held"]
+        assert _committed(live, "old") == {0: "a", 1: "b"}
+        assert _committed(live, "orders") == {4: "newer"}
+        offsets = reports.committed([orders, TopicPartition("old", 0)], _PATIENCE_S)
+        assert [each.offset for each in offsets] == [4, OFFSET_INVALID]
 
-        _in_transaction(live, "afterwards").commit_transaction(_PATIENCE_S)
-        assert _committed(live, "orders") == {0: "a", 1: "b", 4: "afterwards"}
-        assert _committed(live, "orders-newer") == {4: "newer"}
-        offsets = reports.committed([orders, TopicPartition("orders-newer", 0)], _PATIENCE_S)
-        assert [each.offset for each in offsets] == [1, 4]
+        _succeeds(automq("backup", "--from", tmp_path / "bucket", "--to", tmp_path / "backup", "--point", 1))
+        staging = started(tmp_path / "staging", str(tmp_path / "staging-bucket"), **settings)
+        stack.callback(staging.stop)
+        command = ["topic", "import", "orders", "--from", tmp_path / "backup", admin[1]]
+        command.append(f"--admin=http://127.0.0.1:{staging.admin_port}")
+        assert "the bucket holds cluster" in automq(*command, "--bucket", tmp_path / "bucket").err
+        _succeeds(automq(*command, "--bucket", tmp_path / "staging-bucket"))
+        assert _committed(staging, "orders") == {0: "a", 1: "b"}
+        _in_transaction(staging, "afterwards").commit_transaction(_PATIENCE_S)
+        assert _committed(staging, "orders") == {0: "a", 1: "b", 4: "afterwards"}

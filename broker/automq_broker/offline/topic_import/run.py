@@ -1,0 +1,179 @@
+"""Runs an import in passes. Each pass begins the import again, and continues at the ends that the cluster has committed."""
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from random import Random
+from typing import Any, Final, TypeVar
+
+from automq_broker.contract.admin.imports import (
+    ROWS_MAX,
+    AddToImportRequest,
+    BeginImportRequest,
+    FinishImportRequest,
+    ImportedObject,
+    ImportState,
+)
+from automq_broker.kernel.errors import Refused, Retry
+from automq_broker.metadata import imports
+from automq_broker.metadata.keyspaces import POINTS
+from automq_broker.metadata.state import State
+from automq_broker.metadata.tables import Stream
+from automq_broker.offline.bucket import DeadlineBucket
+from automq_broker.offline.metadata import read_cluster
+from automq_broker.offline.topic_import.source import Source, packed
+from automq_broker.offline.topic_import.writer import Writer
+
+T = TypeVar("T")
+
+Send = Callable[[BeginImportRequest | AddToImportRequest | FinishImportRequest], Awaitable[ImportState]]
+"""Calls the admin API. Raises Retry if a new pass may succeed."""
+
+_Job = tuple[Callable[[int], Coroutine[Any, Any, ImportedObject | None]], int]
+"""A function that stores an object under the given id, and the bytes of the source that it covers."""
+
+_OBJECTS_AT_ONCE: Final = 12
+"""The objects that are not committed yet. This bounds the memory, and the orphans that a kill leaves."""
+_PASS_S: Final = 1800.0
+"""A pass ends long before its lease, its point and its place in the trash expire."""
+_FAILURES_MAX, _PAUSE_S = 30, 2.0
+
+
+@dataclass(slots=True, kw_only=True)
+class Importer:
+    """Imports `source` as topic `name` into the cluster that has `bucket`, and whose metadata was `cluster` just now.
+
+    `advance` gets the bytes that were copied, starting with those of earlier runs.
+    """
+
+    source: Source
+    bucket: DeadlineBucket
+    cluster: State
+    send: Send
+    name: str
+    overrides: Mapping[str, str] = field(default_factory=dict)
+    rng: Random
+    advance: Callable[[float], None] = lambda _: None
+    size_bytes: int = field(init=False)
+    _left_bytes: int = field(init=False)
+    _failures: int = field(init=False, default=0)
+    """The passes that have failed since the last commit."""
+
+    def __post_init__(self) -> None:
+        """Add up the source's size."""
+        ranges = zip(self.source.streams, self.source.starts, strict=True)
+        self.size_bytes = sum(one.length for each, start in ranges for one in each.rows_from(start, len(each.ends)))
+        self._left_bytes = self.size_bytes
+
+    async def check(self) -> bool:
+        """Return whether an earlier run has finished the import. Changes nothing, and raises what `send` raises."""
+        return (await self._begin(is_dry_run=True)).is_finished
+
+    async def run(self) -> None:
+        """Finish the import. Raises Refused, or NotFound or Corrupt if the source is damaged."""
+        while True:
+            try:
+                if await self._run_pass():
+                    return
+            except Retry as error:
+                self._failures += 1
+                if self._failures > _FAILURES_MAX:
+                    raise Refused(f"{error}. Run the command again to resume the import") from error
+                await asyncio.sleep(_PAUSE_S)
+
+    async def _begin(self, *, is_dry_run: bool) -> ImportState:
+        source = self.source
+        own = POINTS.get(self.cluster, source.point.number)
+        is_own = own is not None and own.is_confirmed and own.created_ms == source.point.created_ms
+        request = BeginImportRequest(
+            cluster_id=self.cluster.cluster_id,
+            name=self.name,
+            origin=source.origin,
+            partitions=len(source.streams),
+            configs={**source.configs, **self.overrides},
+            replication_factor=source.topic.replication_factor,
+            has_transactions=source.has_transactions,
+            point=source.point.number if is_own else 0,
+            is_dry_run=is_dry_run,
+        )
+        return await self.send(request)
+
+    async def _run_pass(self) -> bool:
+        """Return whether the import is finished."""
+        if (begun := await self._begin(is_dry_run=False)).is_finished:
+            return True
+        _, self.cluster = await read_cluster(self.bucket, self.rng)
+        topic = imports.find(self.cluster, self.name, self.source.origin)
+        # SAFETY: the cluster id does not tell its bucket from a copy, whose objects the brokers could not read.
+        if topic is None or self.cluster.next_object_id < begun.object_ids[1]:
+            raise Refused("the bucket's metadata lacks the import: it is a copy of the cluster's bucket, or was purged")
+        if topic.topic_id not in self.cluster.trash:  # another run has finished it
+            return True
+        copies = [self.cluster.streams[stream_id] for stream_id in topic.streams]
+        starts = zip(copies, self.source.starts, strict=True)
+        for epochs in _chunks(list(self._epochs(copies))):
+            await self.send(AddToImportRequest(topic_id=topic.topic_id, epochs=epochs))
+        for some in _chunks([(copy.stream_id, start) for copy, start in starts if start > copy.committed_end]):
+            await self.send(AddToImportRequest(topic_id=topic.topic_id, starts=some))
+        writer = Writer(
+            source=self.source, bucket=self.bucket, cluster_id=self.cluster.cluster_id, topic=topic, now_ms=begun.now_ms
+        )
+        jobs = deque(self._jobs(writer, copies))
+        self._report(self._left_bytes - sum(size for _, size in jobs))
+        await self._store_and_commit(writer, jobs, deque(range(*begun.object_ids)))
+        return not jobs and (await self.send(FinishImportRequest(topic_id=topic.topic_id))).is_finished
+
+    def _epochs(self, copies: Sequence[Stream]) -> Iterator[tuple[int, int, int]]:
+        """Yield the missing leader epochs. The batches keep theirs, and one more begins at the end, for the markers."""
+        for stream, copy in zip(self.source.streams, copies, strict=True):
+            written = [each for each in stream.epochs() if each[1] < stream.committed_end]
+            for epoch, first in (*written, (stream.epoch + 1, stream.committed_end)) if stream.committed_end else ():
+                if epoch > copy.epoch:
+                    yield copy.stream_id, epoch, first
+
+    def _jobs(self, writer: Writer, copies: Sequence[Stream]) -> Iterator[_Job]:
+        source, ends = self.source, [each.committed_end for each in copies]
+        for ranges in packed(source.ranges_after(ends)):
+            yield partial(writer.copy, ranges), sum(each.length for each in ranges)
+        partitions = zip(source.streams, source.starts, ends, strict=True)
+        unmarked = [each for each, start, end in partitions if start < each.committed_end and end <= each.committed_end]
+        for streams in _chunks(unmarked if source.has_transactions else []):
+            yield partial(writer.abort_open, streams), 0
+
+    async def _store_and_commit(self, writer: Writer, jobs: deque[_Job], ids: deque[int]) -> None:
+        """Take jobs until the pass ends, and commit their objects in order, as many at once as are stored."""
+        loop = asyncio.get_running_loop()
+        ends_at, running = loop.time() + _PASS_S, deque[tuple[asyncio.Task[ImportedObject | None], int]]()
+        try:
+            while True:
+                while jobs and ids and len(running) < _OBJECTS_AT_ONCE and loop.time() < ends_at:
+                    store, size = jobs.popleft()
+                    running.append((asyncio.create_task(store(ids.popleft())), size))
+                if not running:
+                    return
+                await running[0][0]
+                objects, rows, done = list[ImportedObject](), 0, 0
+                while running and running[0][0].done():
+                    if (stored := running[0][0].result()) is not None:
+                        if (rows := rows + len(stored.ranges)) > ROWS_MAX:
+                            break
+                        objects.append(stored)
+                    done += running.popleft()[1]
+                if objects:
+                    await self.send(AddToImportRequest(topic_id=writer.topic.topic_id, objects=tuple(objects)))
+                    self._failures = 0
+                self._report(done)
+        finally:
+            for task, _ in running:
+                task.cancel()
+            await asyncio.gather(*(task for task, _ in running), return_exceptions=True)
+
+    def _report(self, size_bytes: int) -> None:
+        self._left_bytes -= size_bytes
+        self.advance(size_bytes)
+
+
+def _chunks(rows: Sequence[T]) -> Iterator[tuple[T, ...]]:
+    return (tuple(rows[first : first + ROWS_MAX]) for first in range(0, len(rows), ROWS_MAX))
