@@ -64,7 +64,7 @@ def test_a_topic_that_lost_its_records_to_retention_is_imported_beside_it_and_in
         assert planned["removed_since"] == [{"partition": 0, "start_offset": 0, "end_offset": 3}]
         assert shell("topic", "trash", "--json").json == []
         _succeeds(ended := automq(*command, "--as", "old"))
-        assert "imported topic orders as old: 1 partition" in ended.out
+        assert "imported topic orders as old: 2 partitions" in ended.out
         assert shell("topic", "describe", "old", "--json").json[0]["is_held"]
         assert _committed(live, "old") == {0: "a", 1: "b"}
         assert _committed(live, "orders") == {4: "newer"}

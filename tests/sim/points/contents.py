@@ -39,7 +39,7 @@ def read_logs(state: State, store: MemoryStore) -> dict[Key, StoredLog]:
 def _read(stream: StreamRow, store: MemoryStore) -> StoredLog:
     crcs, visible, hidden = {}, {}, set()
     open_offsets: dict[int, list[int]] = defaultdict(list)
-    for header, batch in _batches(stream, store):
+    for header, batch in stored_batches(stream, store):
         crcs[header.base_offset] = header.crc
         if header.is_control:
             ended = open_offsets.pop(header.producer_id, [])
@@ -55,7 +55,8 @@ def _read(stream: StreamRow, store: MemoryStore) -> StoredLog:
     return StoredLog(stream.start_offset, stream.committed_end, crcs, visible, hidden)
 
 
-def _batches(stream: StreamRow, store: MemoryStore) -> Iterator[tuple[records.BatchHeader, memoryview]]:
+def stored_batches(stream: StreamRow, store: MemoryStore) -> Iterator[tuple[records.BatchHeader, memoryview]]:
+    """Yield all batches of a stream's ranges."""
     for span in stream.ranges:
         data = memoryview(store.data(data_key(span.object_id)))[span.position : span.position + span.length]
         for at, header in records.iter_headers(data):
