@@ -34,9 +34,15 @@ async def act(request: IncrementalAlterConfigsRequest, context: RequestContext) 
     """Set a topic's hold, unless it has one. Raises ClientFault."""
     (resource,) = request.resources
     only_entry(request, [SET_HOLD])
-    name, services = resource.resource_name.removeprefix(PREFIX), context.services
+    name = resource.resource_name.removeprefix(PREFIX)
     check_topic(Operation.ALTER_CONFIGS, name, context)
-    await services.catch_up()
+    await context.services.catch_up()
+    await set_hold(name, context)
+
+
+async def set_hold(name: str, context: RequestContext) -> None:
+    """Set a topic's hold, unless it has one. The caller has checked the rights and caught up. Raises ClientFault."""
+    services = context.services
     if _is_held(name, context):
         return
     if (topic := services.metadata.state.topic(name)) is None or topic.is_internal:
