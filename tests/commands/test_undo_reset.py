@@ -1,14 +1,17 @@
 """`automq group undo-reset`, and the rewind of groups that have missed removed records, against a real broker."""
 
+import contextlib
 import shlex
 
 import pytest
 from automq_broker.commands.common.kafka_client import Cluster
 from automq_broker.commands.group.missed import missed_records, print_missed
 from automq_broker.commands.topic.removed import removed_records
+from clients.differential.world import World
 from commands.world import Shell, automq, produce, started
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, TopicPartition
 from confluent_kafka.admin import AdminClient
+from fakes.coordinators.share_requests import ShareRequests
 from fakes.processes.child_process import wait_until
 
 pytestmark = pytest.mark.thorough
@@ -16,7 +19,11 @@ pytestmark = pytest.mark.thorough
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
-    settings = {"offsets.topic.num.partitions": "2", "group.initial.rebalance.delay.ms": "0"}
+    settings = {
+        "offsets.topic.num.partitions": "2",
+        "group.initial.rebalance.delay.ms": "0",
+        "share.coordinator.state.topic.num.partitions": "1",
+    }
     running = started(tmp_path_factory.mktemp("broker"), **settings)
     yield running
     running.stop()
@@ -65,6 +72,20 @@ def test_a_reset_and_a_deletion_are_undone_once_the_group_has_no_members(broker)
     first_undo = [line for line in again.out.splitlines() if " undo " in line]
     assert shell("group", "undo-reset", group, "--since", first_undo[0].split()[0]).code == 0
     assert committed(shell, group) == [41, 0]
+
+
+def test_a_share_groups_reset_is_only_audited(broker):
+    shell = Shell(broker.bootstrap)
+    produce(broker, "jobs", ["x"] * 5)
+    with contextlib.closing(World("127.0.0.1", broker.port)) as world:
+        world.aside(ShareRequests("workers", "jobs", world.topic_id("jobs")).create_group())
+    for offset in (1, 4):
+        assert (
+            shell("group", "reset-offsets", "workers", "--topic", "jobs", "--offsets", f"0={offset}", "--execute").code
+            == 0
+        )
+    assert 'share group offsets altered group=workers partitions=1 offsets="jobs: 0:1->4"' in broker.process.log()
+    assert "share group" in shell("group", "undo-reset", "workers").err
 
 
 def test_the_printed_command_rewinds_exactly_the_missed_partitions_after_the_undeletion(broker, capsys):

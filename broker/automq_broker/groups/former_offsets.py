@@ -11,8 +11,10 @@ ORDER: the former offsets are appended before the change, which usually shares t
 leave them behind, and undoing it then restores the offsets that the group had at that time.
 """
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import accumulate
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from automq_broker.groups.messages import Committer
@@ -34,7 +36,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_PIECE_CHARACTERS: Final = 50_000
+_PIECE_CHARACTERS: Final = 25_000
 """The size of one record or append. It stays below `max.message.bytes`, and its work within one loop iteration."""
 _MOVE_CHARACTERS: Final = 100
 _MOVES_PER_PARTITION: Final = 8
@@ -111,7 +113,7 @@ class FormerOffsets:
         if by is None:
             return ()
         moves = _resets(records, by, group.offsets.get)
-        if moves and not group.writes.are_settled:
+        if moves and by.kind is not ChangeKind.UNDO and not group.writes.are_settled:  # COST: an undo has many pieces
             coming = {(each.topic, each.partition): each.value for each in group.writes.commits()}
             moves = _resets(records, by, lambda *key: coming.get(key) or group.offsets.get(*key))
         if moves:
@@ -221,7 +223,7 @@ class FormerOffsets:
 
             context.append(history, piece, stored)
 
-        for piece in _pieces(records, _record_size):
+        for piece in _pieces(records, map(_record_size, records)):
             append(piece)
 
     def _history(self, group_id: str) -> _History:
@@ -268,9 +270,9 @@ def _rewound_jumps(history: _History, moves: Iterable[Move]) -> Iterator[ChangeR
                 yield ChangeRecord(history.group_id, *key, replace(jumps, moves=left) if left else None)
 
 
-def in_pieces(moves: Iterable[Move]) -> Iterator[tuple[Move, ...]]:
+def in_pieces(moves: Sequence[Move]) -> Iterator[tuple[Move, ...]]:
     """Split moves so that each part fits one record, and a commit of their former offsets fits one batch."""
-    return _pieces(moves, lambda move: _MOVE_CHARACTERS + len(move.metadata))
+    return _pieces(moves, [_MOVE_CHARACTERS + len(each.metadata) for each in moves])
 
 
 def _record_size(record: ChangeRecord) -> int:
@@ -279,13 +281,10 @@ def _record_size(record: ChangeRecord) -> int:
     return _PIECE_CHARACTERS if is_piece else 2 * _MOVE_CHARACTERS + len(record.group_id)
 
 
-def _pieces(items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[tuple[T, ...]]:
-    piece: list[T] = []
-    size = 0
-    for item in items:
-        piece.append(item)
-        if (size := size + size_of(item)) >= _PIECE_CHARACTERS:
-            yield tuple(piece)
-            piece, size = [], 0
-    if piece:
-        yield tuple(piece)
+def _pieces(items: Sequence[T], sizes: Iterable[int]) -> Iterator[tuple[T, ...]]:
+    """Split items after each one that fills a piece."""
+    totals, start = [0, *accumulate(sizes)], 0
+    while start < len(items):
+        end = bisect_left(totals, totals[start] + _PIECE_CHARACTERS)
+        yield tuple(items[start:end])
+        start = end
