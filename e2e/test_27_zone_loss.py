@@ -131,8 +131,6 @@ def test_wals_on_disks_are_given_up_by_zone_and_their_records_are_exported_later
     server, victims = ("--bootstrap-server", bootstrap), in_lost_zone(kubectl)
     clients = load(bootstrap, place=OUTSIDE)
     clients.add_producer("inside", 50, place=INSIDE)
-    group = group_with_coordinator_outside(kubectl, server)
-    automq(kubectl, "group", "reset-offsets", group, "--topic", TOPIC, "--to", "latest", "--execute", *server)
 
     network.cut_off_zone(LOST)
     cut = time.monotonic()
@@ -142,16 +140,15 @@ def test_wals_on_disks_are_given_up_by_zone_and_their_records_are_exported_later
     assert "of 50 group coordinators" in message
     assert f"accept-wal-loss --zone {LOST}" in message
     asked = time.monotonic()
-    answer = json.loads(
-        automq(kubectl, "cluster", "accept-wal-loss", "--zone", LOST, "--yes", "--json", *TOKEN, *server)
-    )
+    answer = json.loads(automq(kubectl, "cluster", "accept-wal-loss", "--zone", LOST, "--yes", "--json", *TOKEN))
     accepted = time.monotonic()
-    figure("accept-wal-loss, including the list of groups", accepted - asked)
+    figure("accept-wal-loss", accepted - asked)
     lost = {row["partition"] for each in answer["brokers"] for row in each["lost"] if row["topic"] == TOPIC}
     assert {each["node_id"] for each in answer["brokers"]} == set(victims.values())
     # The followers in the other zone have saved the offsets topic.
     assert {row["topic"] for each in answer["brokers"] for row in each["lost"]} == {TOPIC}
-    assert {each["partition"] for each in answer["groups"]["resets"] if each["group"] == group} == lost != set()
+    assert lost
+    assert all(row["continues_at"] > row["committed_end"] for each in answer["brokers"] for row in each["lost"])
     clients.add_producer("after", 50, place=OUTSIDE)
     waiting.until(lambda: outage(kubectl)["reason"] == "PartitionsServed", "the acceptance is reported", seconds=30)
 
@@ -169,6 +166,9 @@ def test_wals_on_disks_are_given_up_by_zone_and_their_records_are_exported_later
     kept = {(poll.partition, *pair) for poll in polls for pair in zip(poll.offsets, poll.values, strict=True)}
     missing = [each for each in acks(histories) if (each.partition, each.offset, each.value) not in kept]
     assert {each.partition for each in missing} == lost
+    assert {(each.partition, each.offset) for each in missing}.isdisjoint(each[:2] for each in kept), (
+        "an offset is reused"
+    )
     assert {(each.partition, each.offset, encode_value(each.value).decode()) for each in missing} <= exported
     anomalies = check(histories)
     print({each.detail[:200] for each in anomalies if each.kind is Kind.FAILED})
@@ -178,14 +178,6 @@ def test_wals_on_disks_are_given_up_by_zone_and_their_records_are_exported_later
 
 _OF_CLIENTS = (Kind.FAILED, Kind.UNSEEN, Kind.OFFSET_WENT_BACK)
 """The documented effects on healthy partitions: producers and consumers may fail, and offset commits may be lost."""
-
-
-def group_with_coordinator_outside(kubectl: Kubectl, server: tuple[str, str]) -> str:
-    """Return a group id whose commits survive the loss. The id of one character hashes to its code point."""
-    (topic,) = json.loads(automq(kubectl, "topic", "describe", "__consumer_offsets", "--json", *server))
-    victims = in_lost_zone(kubectl).values()
-    safe = {each["partition"] for each in topic["partitions"] if each["leader"] not in victims}
-    return next(letter for letter in "abcdefghijklmnopqrstuvwxyz" if ord(letter) % 50 in safe)
 
 
 def replace_volumes_and_export(kubectl: Kubectl, pods: list[str], server: tuple[str, str]) -> set[tuple[int, int, str]]:

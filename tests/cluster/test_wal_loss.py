@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from automq_broker.contract.offset_gaps import GAP_OFFSETS
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from fakes.processes.child_process import wait_until
@@ -90,7 +91,7 @@ def test_lost_wal_keeps_partitions_offline_until_accepted_and_costs_only_its_tai
     named = {each["partition"]: each["committed_end"] for each in accepted if each["topic"] == TOPIC}
     assert named == dict.fromkeys(lost, 0)
     produce(cluster.bootstrap, range(PARTITIONS), b"goes on")
-    assert end_offsets(cluster.bootstrap) == [1 if number in lost else 2 for number in range(PARTITIONS)]
+    assert end_offsets(cluster.bootstrap) == [GAP_OFFSETS + 1 if number in lost else 2 for number in range(PARTITIONS)]
 
 
 @pytest.mark.skip_in_ci

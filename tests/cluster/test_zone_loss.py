@@ -3,7 +3,6 @@
 import hashlib
 import json
 import os
-import shlex
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -12,6 +11,7 @@ from typing import Any
 
 import pytest
 from automq_broker.cli import OK, REFUSED, run
+from automq_broker.contract.offset_gaps import GAP_OFFSETS
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from fakes.processes.child_process import wait_until
@@ -73,7 +73,7 @@ def write_transactions(bootstrap: str, partition: int) -> None:
     send(producer, "orders", partition, b"unknown")
 
 
-def test_zone_is_given_up_its_groups_are_named_and_its_wal_is_exported_unchanged(up, automq):
+def test_zone_is_given_up_its_groups_miss_no_new_record_and_its_wal_is_exported_unchanged(up, automq):
     where, server = ("--data", str(up.data)), ("--bootstrap-server", up.bootstrap)
     settings = {"bootstrap.servers": up.bootstrap, "reconnect.backoff.max.ms": 200}
     admin = AdminClient(settings)
@@ -102,16 +102,15 @@ def test_zone_is_given_up_its_groups_are_named_and_its_wal_is_exported_unchanged
     assert "its records are not lost" in automq(*export, "recovered", code=REFUSED)
     automq("cluster", "fence", str(VICTIM), *where)
     shown = automq("cluster", "accept-wal-loss", "--zone", "b", "--yes", *where)
-    (reset,) = [shlex.split(line)[1:] for line in shown.splitlines() if "reset-offsets" in line]
-    assert reset[2:] == ["--topic", "orders", "--partition", str(partition), "--to", "0", "--execute", group]
+    assert f"New records skip at least {GAP_OFFSETS} offsets" in shown
+    assert "reset" not in shown
 
     for number in range(8):  # the partition has lost the whole state of this producer, and accepts any sequence number
-        send(idempotent, "orders", partition, b"reuses offset %d" % number)
-    automq(*reset, *server)
+        send(idempotent, "orders", partition, b"new %d" % number)
     assert "No group has committed" in automq("group", "ahead", f"orders:{partition}:0", *server)
     with closing(Consumer(settings | {"group.id": group})) as consumer:
         consumer.assign([TopicPartition("orders", partition)])
-        assert poll(consumer, 1)[0].value() == b"reuses offset 0"
+        assert [(each.offset(), each.value()) for each in poll(consumer, 1)] == [(GAP_OFFSETS, b"new 0")]
 
     admin.delete_topics(["gone"])["gone"].result(30)
     before = _digests(up.data / "brokers" / str(VICTIM) / "wal")

@@ -52,6 +52,7 @@ Examples:
 @click.option("--topics", metavar="NAMES", multiple=True, help="Restore only these topics, separated by commas.")
 @click.option("--users-of-point", is_flag=True, help="Take users and ACLs from the point, also those deleted since.")
 @click.option("--accept-loss", "accepts_loss", is_flag=True, help="Leave out the records of damaged objects.")
+@click.option("--no-gap", is_flag=True, help="For a clone: give new records the offsets that follow the point's.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def command(
     *,
@@ -61,13 +62,15 @@ def command(
     topics: tuple[str, ...],
     users_of_point: bool,
     accepts_loss: bool,
+    no_gap: bool,
     as_json: bool,
 ) -> None:
     """Create a new cluster from a restore point or a backup.
 
     The cluster has a new id, and the point's topics, offsets and configs, and the source's newest users and ACLs. Open
-    transactions are aborted. The source's brokers need not run. Afterwards, start any brokers on the new prefix, with empty
-    WALs. Retention, links and table workers wait for `automq cluster release-holds`.
+    transactions are aborted, and new records skip the offsets that the source may have used. Its brokers need not run.
+    Afterwards, start any brokers on the new prefix, with empty WALs. Retention, links and table workers wait for
+    `automq cluster release-holds`.
 
     Run the same command again to resume it. If the restore is complete, that changes nothing and succeeds.
 
@@ -87,7 +90,12 @@ def command(
     use_one_arena()
     keep_free_memory(_FREE_MEMORY_BYTES)
     request = RestoreRequest(
-        source=place(source), point=number, topics=names, has_users_of_point=users_of_point, accepts_loss=accepts_loss
+        source=place(source),
+        point=number,
+        topics=names,
+        has_users_of_point=users_of_point,
+        accepts_loss=accepts_loss,
+        has_gap=not no_gap,
     )
     try:
         with copy_progress() as bar:
@@ -156,6 +164,8 @@ def _print(result: "RestoreResult") -> None:
     click.echo(
         f"The new cluster is {origin.cluster_id}. Topics: {result.topics}. Size: {size_text(result.size_bytes)}."
     )
+    if result.gap_offsets:
+        click.echo(f"New records skip at least {result.gap_offsets} offsets in each partition.")
     if result.regional_topics:
         needs = "brokers in two zones, a regional broker" if result.has_copies else "a regional broker"
         click.echo(f"Regional topics: {result.regional_topics}. They need {needs}, or automq.durability=zonal.")
@@ -172,6 +182,7 @@ def _as_json(result: "RestoreResult") -> dict[str, Any]:
         "regional_topics": result.regional_topics,
         "objects": result.objects,
         "bytes": result.size_bytes,
+        "gap_offsets": result.gap_offsets,
         "is_repeat": result.is_repeat,
         "losses": [asdict(each) for each in result.losses],
     }

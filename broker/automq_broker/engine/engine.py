@@ -49,6 +49,7 @@ from automq_broker.engine.produce.backpressure import WalBackpressure
 from automq_broker.engine.produce.copy_queue import CopyQueue
 from automq_broker.engine.produce.fast_path import FastAppender
 from automq_broker.engine.produce.marker_writer import MarkerWriter
+from automq_broker.engine.produce.offset_limit import OffsetLimits
 from automq_broker.engine.produce.sender import Sender
 from automq_broker.engine.produce.validator import Validator
 from automq_broker.engine.producer_state.archive import ProducerArchive
@@ -344,6 +345,7 @@ class Engine:
             device=self.outside.device,
             cache=self.cache,
             admission=self.admission,
+            offset_limits=OffsetLimits(self.metadata, lambda: self.uploader.press()),  # noqa: PLW0108 - it needs this
             copies=self.copy_queue,
             config=self.config,
             clock=self.outside.clock,

@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple, TypeVar
 from uuid import UUID
 
+from automq_broker.contract import offset_gaps
 from automq_broker.contract.durability import Durability
 from automq_broker.metadata import json_rows
 from automq_broker.metadata.keyspace import (
@@ -182,6 +183,7 @@ def _decode_policy_key(text: str) -> tuple[str, str]:
 _ACL: Final = Codec[Acl](Acl.text, parse_acl)
 _BOOLEAN: Final = Codec[bool](json.dumps, json.loads)
 _DURABILITY: Final = Codec[RegisteredWal | Durability](_encode_durability, _decode_durability)
+_GAPS: Final = Codec[offset_gaps.Gaps](offset_gaps.encode, lru_cache(maxsize=16_384)(offset_gaps.decode))
 _ID_OR_NAME: Final = Codec[int | str](str, lambda text: int(text) if text.isdecimal() else text)
 _PARTITION: Final = Codec[tuple[str, int]](lambda each: f"{each[0]}:{each[1]}", _decode_partition)
 _POLICY_KEY: Final = Codec[tuple[str, str]](":".join, _decode_policy_key)
@@ -219,6 +221,9 @@ FORMER_TOPIC_IDS: Final = _declare("former-topic-ids", key=_UUID, value=_UUID)
 
 HIDDEN_RECORDS: Final = PerOwner(_declare("hidden-records", key=INTEGER, value=_STEPS))
 """The removed records that can be undeleted, by stream id. The owner is the id of the topic's first stream. See `hidden`."""
+
+OFFSET_GAPS: Final = _declare("offset-gaps", key=INTEGER, value=_GAPS)
+"""The offsets that a stream skips after a lost WAL or a restore, by stream id. See `offset_gaps`."""
 
 RETENTION_DEFAULTS: Final = _declare("retention-defaults", key=TEXT, value=TEXT)
 """The defaults of retention and the cleanup policy: by node id, and under `cluster` and `former`. See `former_configs`."""

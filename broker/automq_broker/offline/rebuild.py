@@ -13,13 +13,14 @@ from itertools import count
 from random import Random
 
 from automq_broker.bucket_client.checksum_retry import read_intact
+from automq_broker.contract.offset_gaps import GAP_OFFSETS
 from automq_broker.controller.config import ELECTION_S, ControllerConfig
 from automq_broker.controller.log.head_store import ConfirmedHead, HeadConflict, HeadStore
 from automq_broker.kernel.errors import Bug, Corrupt, Refused
 from automq_broker.kernel.ids import BrokerEpoch, ObjectId, Offset, StreamId
 from automq_broker.log import checkpoint
 from automq_broker.log.producer import NO_EPOCH, Producer
-from automq_broker.metadata import durability, features, keyspaces, restored, schemas_topic, trash
+from automq_broker.metadata import durability, features, keyspaces, offset_gaps, restored, schemas_topic, trash
 from automq_broker.metadata.control import producer_id_floors, producer_ids
 from automq_broker.metadata.invariants import findings
 from automq_broker.metadata.rebuild import build_state
@@ -136,6 +137,18 @@ async def carry_out(
     return head, state
 
 
+def _lost_ends(plan: RescuePlan) -> dict[int, tuple[int, int]]:
+    """Return the gaps of the streams that continue in a WAL which ends before the older metadata's committed end."""
+    if (older := plan.older) is None:
+        return {}
+    ends = {key: each.opens[-1][1] for key, each in plan.streams.items() if key in older.streams}
+    return {
+        key: (end, offset_gaps.known_end(older, older.streams[key]) + GAP_OFFSETS)
+        for key, end in ends.items()
+        if end < older.streams[key].committed_end
+    }
+
+
 async def build(bucket: Bucket, plan: RescuePlan, filled: list[_Filled], now_ms: int) -> State:
     """Build the plan's metadata state, and check all its invariants."""
     places = plan.places()
@@ -167,6 +180,8 @@ async def build(bucket: Bucket, plan: RescuePlan, filled: list[_Filled], now_ms:
     keep_points(state, plan.points, now_ms)
     for default in durability.kept_default(plan.older) if plan.older else ():
         state.replay(default)
+    for gaps in offset_gaps.added(state, _lost_ends(plan)):
+        state.replay(gaps)
     for record in producer_id_floors.raised(state, state.streams.values()):  # nothing proves that a log is complete
         state.replay(record)
     state.replay(

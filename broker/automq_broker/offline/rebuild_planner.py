@@ -396,7 +396,6 @@ class _Planner:
             return committed
         if tail.end_offset < committed:
             self._lose(name, tail.end_offset, committed)
-            self._notes.append(f"{name}: offsets from {tail.end_offset} on will be given to new records")
         return max(end, tail.first_offset)
 
     def _fill(self, name: str, ranges: Sequence[RescuedRange], start: Offset, end: Offset) -> Filler:

@@ -1,7 +1,7 @@
 """`automq group ahead`: finds the groups that have read beyond given offsets, as after the accepted loss of a WAL.
 
-New records reuse the lost offsets, so such a group would skip them. The search uses the console's client, because
-librdkafka has no API for the offsets of share and streams groups.
+Until an upgrade is finished, new records reuse the lost offsets, and such a group would skip them. The search uses the
+console's client, because librdkafka has no API for the offsets of share and streams groups.
 """
 
 import re
@@ -52,7 +52,7 @@ class Findings(NamedTuple):
 
     def lines(self) -> list[str]:
         """Return the findings for people."""
-        lines = ["No group has committed an offset beyond the lost ones."]
+        lines = ["No group has committed an offset that new records reuse."]
         if self.resets:
             lines = ["These groups are beyond the lost offsets and would skip new records. Stop them, then run:"]
             lines += [f"  {reset_command(each)}" for each in self.resets]
@@ -76,7 +76,7 @@ Examples:
 def command(cluster: Cluster, limits: tuple[str, ...], as_json: bool) -> None:
     """List the groups that have read beyond given offsets.
 
-    `automq cluster accept-wal-loss` prints this command with the first lost offset of each partition. It changes
+    `automq cluster accept-wal-loss` prints this command if new records reuse lost offsets. It changes
     nothing, and prints the commands that reset the groups. Exits with status 1 if a coordinator did not respond.
     """
     found = search(cluster, dict(map(_parsed, limits)))
@@ -111,7 +111,11 @@ async def _search_once(client: "Client", limits: Limits) -> Findings:
     import asyncio  # noqa: PLC0415 - commands start fast
 
     from automq_broker.console.groups import list_at  # noqa: PLC0415
+    from automq_broker.console.offset_gaps import gaps_of  # noqa: PLC0415
 
+    skipped = await gaps_of(client, (topic for topic, _ in limits))
+    safe = {key for key, gaps in skipped.items() if any(limits.get(key, -1) in range(*each) for each in gaps)}
+    limits = {key: offset for key, offset in limits.items() if key not in safe}
     metadata = await client.metadata([GROUPS_TOPIC])
     found = Findings([], [], [])
     if offline := sum(row.leader_id < 0 for topic in metadata.topics for row in topic.partitions):

@@ -14,10 +14,12 @@ from operator import itemgetter
 from typing import Any, NamedTuple
 
 from automq_broker.commands.common.kafka_client import Cluster, explain, translating_errors
+from automq_broker.commands.common.offset_gaps import gaps_between
 from automq_broker.commands.common.output import echo
 from automq_broker.commands.common.partitions import offsets_at
 from automq_broker.commands.common.retry import is_transient, with_retries
 from automq_broker.commands.group.coordinator_client import CoordinatorClient
+from automq_broker.contract.offset_gaps import distance
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.wire.codes import ErrorCode
@@ -170,6 +172,11 @@ def _partitions(
     # A member keeps the partitions of a deleted topic until it rejoins, which may take minutes.
     existing = list(_leaders(cluster, admin, places))
     ends = _ends_of_served(cluster, admin, existing)
+    spans = [(key[0], offsets[key], ends[key]) for key in places if key in offsets and key in ends]
+    gaps = {
+        topic: gaps_between(cluster, admin, topic, (each[1:] for each in own))
+        for topic, own in groupby(spans, key=itemgetter(0))
+    }
     rows = []
     for topic, number in places:
         offset, end = offsets.get((topic, number)), ends.get((topic, number))
@@ -179,7 +186,7 @@ def _partitions(
                 "partition": number,
                 "offset": offset,
                 "end_offset": end,
-                "lag": None if offset is None or end is None else max(0, end - offset),
+                "lag": None if offset is None or end is None else max(0, distance(gaps[topic][number], offset, end)),
                 "client": owners.get((topic, number)),
             }
         )

@@ -5,10 +5,12 @@ For such a replica the log ends at its committed end.
 
 from dataclasses import replace
 
+from automq_broker.contract.offset_gaps import distance
 from automq_broker.engine.fetch.reader import Reader, ReadResult
 from automq_broker.kernel.errors import Corrupt, Refused, Retry
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
 from automq_broker.log.partition import Isolation
+from automq_broker.metadata import offset_gaps
 from automq_broker.metadata.hidden import visible_start
 from automq_broker.metadata.state import State
 from automq_broker.ports import BucketDenied, BucketUnavailable, NotFound
@@ -19,9 +21,9 @@ def lag_bytes(state: State, stream_id: StreamId, offset: int) -> int:
     head = state.stream_head(stream_id)
     if head is None or not visible_start(state, stream_id) <= offset < head.committed_end:
         return 0
-    return max(
-        1, state.stored_bytes(stream_id) * (head.committed_end - offset) // (head.committed_end - head.start_offset)
-    )
+    gaps = offset_gaps.of_stream(state, stream_id)
+    behind, stored = (distance(gaps, each, head.committed_end) for each in (offset, head.start_offset))
+    return max(1, state.stored_bytes(stream_id) * behind // max(1, stored))
 
 
 async def read_as_replica(

@@ -129,7 +129,7 @@ class Reader:
             raise ClientFault(ErrorCode.OFFSET_OUT_OF_RANGE)
         transactions = log.producers.transactions if isolation is Isolation.READ_COMMITTED else None
         is_unknown = transactions is not None and not log.is_stability_known and max_bytes > 0
-        if offset > log.end_offset or is_unknown:
+        if (offset > log.end_offset and offset > log.gap.stop) or is_unknown:
             return None
         limit = log.readable_end(isolation)
         if offset >= limit or max_bytes <= 0:
@@ -139,6 +139,9 @@ class Reader:
         if (found := self._cache.views(partition.stream_id, offset, limit, max_bytes)) is None:
             return None
         segments, size, end = found
+        if offset in log.gap:  # continue to the first records, as `from_bucket` does
+            while end <= log.gap.stop and (more := self._cache.views(partition.stream_id, end, limit, max_bytes)):
+                segments, size, end = segments + more[0], size + more[1], more[2]
         self.tail_bytes_total += size
         aborted = () if transactions is None else transactions.aborted_among(offset, end)
         return _answer(log, segments, size, aborted, end < limit)
@@ -199,9 +202,9 @@ class Reader:
 
         - KAFKA_STORAGE_ERROR if a referenced object is missing or corrupt. The broker keeps running.
         - NOT_LEADER_OR_FOLLOWER if the partition moved meanwhile and the requested records are gone.
-        - OFFSET_OUT_OF_RANGE below the log's start or beyond its end.
+        - OFFSET_OUT_OF_RANGE below the log's start, or beyond its end and the gap that follows it.
         """
-        if offset > partition.log.end_offset:
+        if offset > max(partition.log.end_offset, partition.log.gap.stop):
             await self._confirm_end(partition, offset)
         last_error: Exception | None = None
         for _ in range(_RESOLVE_TRIES):

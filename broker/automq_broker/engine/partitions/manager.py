@@ -28,7 +28,7 @@ from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.log.batch_validation import LogSettings
 from automq_broker.log.partition import PartitionLog
 from automq_broker.log.producer_budget import ProducerBudget
-from automq_broker.metadata import copies, durability, features, hidden, links, restored, trash
+from automq_broker.metadata import copies, durability, features, hidden, links, offset_gaps, restored, trash
 from automq_broker.metadata import records as meta_records
 from automq_broker.metadata.commands import CloseStream, Opened, OpenStream
 from automq_broker.metadata.keyspace import is_keyspace
@@ -514,6 +514,9 @@ class OpenPartitions:
             has_transactions=has_transactions(self._metadata.state),
             producer_budget=self._producer_budget,
         )
+        if not topic.is_internal:
+            log.gap = offset_gaps.last(self._metadata.state, stream.stream_id)
+            log.offset_limit = offset_gaps.first_limit(log.gap, log.end_offset)
         if first_epoch := trash.restored_epoch(topic.configs):
             log.restored_offset = next((first for epoch, first in stream.opens if epoch >= first_epoch), 0)
         partition = Partition(

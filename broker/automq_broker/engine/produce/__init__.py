@@ -11,5 +11,5 @@
    and wakes fetches. Responses are sent in the same iteration, so no newer request delays an ack.
 
 `schema_check` is the validator's check of schema ids. `marker_writer` appends transaction markers. `sender` detects
-producers that disconnected while their batch waited.
+producers that disconnected while their batch waited. `offset_limit` bounds the offsets that only the WAL has.
 """

@@ -13,10 +13,11 @@ from typing import Final
 
 from automq_broker.concurrency.time_slicer import TimeSlicer
 from automq_broker.contract.admin.restore import TopicExpiry
+from automq_broker.contract.offset_gaps import distance
 from automq_broker.engine.remote.reader import ColdReader
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.kernel.ids import Offset, StreamId
-from automq_broker.metadata import hidden, links
+from automq_broker.metadata import hidden, links, offset_gaps
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.object_plans.metadata_views import RangeView, is_cleaned_out
 from automq_broker.object_plans.retention import Limits, Piece, judge
@@ -78,7 +79,7 @@ class ExpiryForecast:
         stream = state.stream(stream_id)
         if stream is None or not stream.ranges:
             return 0
-        visible = hidden.visible_start(state, stream_id)
+        visible, gaps = hidden.visible_start(state, stream_id), offset_gaps.of_stream(state, stream_id)
         ranges: Sequence[RangeView] = list(filterfalse(is_cleaned_out, stream.ranges))
         excess_bytes = state.stored_bytes(stream_id) - limits.retention_bytes
         verdict = judge(self._pieces(ranges), limits, now_ms=self._now_ms, excess_bytes=excess_bytes)
@@ -87,11 +88,11 @@ class ExpiryForecast:
         if place < len(ranges):  # the metadata has only the newest timestamp of a range, which may span months
             blocks = await self._blocks(ranges[place], start)
             if blocks is None:
-                return max(0, ranges[place].end - visible)
+                return max(0, distance(gaps, visible, ranges[place].end))
             excess_bytes = verdict.excess_bytes - ranges[place].length + sum(each.size_bytes for each in blocks)
             pieces = chain(blocks, self._pieces(ranges[place + 1 :]))
             start = judge(pieces, limits, now_ms=self._now_ms, excess_bytes=excess_bytes).start or start
-        return max(0, start - visible)
+        return max(0, distance(gaps, visible, start))
 
     async def _blocks(self, span: RangeView, start: Offset) -> list[Piece] | None:
         """Return the blocks of a range from `start` on, or None if they are unknown."""

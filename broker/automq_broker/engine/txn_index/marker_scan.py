@@ -10,11 +10,13 @@ import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from weakref import WeakValueDictionary
 
+from automq_broker.contract.offset_gaps import Gaps, distance
 from automq_broker.engine.partition import Partition
 from automq_broker.engine.remote.reader import ColdBlock, ColdReader
 from automq_broker.kernel.ids import BrokerEpoch, ObjectId, Offset, StreamEpoch, StreamId
 from automq_broker.kernel.lru import LruCache
 from automq_broker.log.transactions import Aborted
+from automq_broker.metadata import offset_gaps
 from automq_broker.metadata.rows import RangeRow
 from automq_broker.metadata.tables import unpack_object
 from automq_broker.object_plans.metadata_views import RangeView
@@ -119,7 +121,7 @@ class MarkerScanner:
                 oldest = min(places, key=firsts.__getitem__)  # the error is the only place that names the producer
                 raise NotFound(f"the transaction of producer {oldest} at offset {firsts[oldest]} has not ended yet")
             pieces, after = await self._step(stream_id, position)
-            ends = _ends(pieces, position, list(places))
+            ends = _ends(pieces, position, list(places), offset_gaps.of_stream(self._metadata.state, stream_id))
             for each, place in list(places.items()):
                 places[each] = ends.get(each, max(place, after))
                 self._remember(stream_id, firsts[each], places[each])
@@ -143,13 +145,13 @@ class MarkerScanner:
         self._searched_to[stream_id, first_offset] = place
 
 
-def _ends(pieces: Sequence[ColdBlock], start: Offset, producers: Sequence[int]) -> dict[int, Offset]:
+def _ends(pieces: Sequence[ColdBlock], start: Offset, producers: Sequence[int], gaps: Gaps) -> dict[int, Offset]:
     """Find each producer's first marker from `start`: its offset for an abort, otherwise _NOT_ABORTED."""
     ends: dict[int, Offset] = {}
     for header, batch in _batches(pieces):
         if header.last_offset < start:
             continue
-        if not header.records_count:
+        if not header.records_count and distance(gaps, header.base_offset, header.last_offset + 1):
             # SAFETY: the marker may have been in this emptied batch, and the next marker be another transaction's. The
             # log cleaner works from the log's start, so aborted records before this batch are gone.
             return dict.fromkeys(producers, _NOT_ABORTED) | ends

@@ -9,7 +9,7 @@ from typing import Final
 
 from automq_broker.kernel.errors import ClientFault, Fenced, NotMine, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
-from automq_broker.metadata import copies, durability, replay, schemas_topic
+from automq_broker.metadata import copies, durability, offset_gaps, replay, schemas_topic
 from automq_broker.metadata.commands import (
     AcceptWalLoss,
     ConfirmWal,
@@ -125,18 +125,22 @@ def register(state: StateTables, command: RegisterNode) -> Decision[Registered]:
         endpoints=join_endpoints(command.endpoints),
     )
     lost = state.open_streams_of(command.node_id) if loses_wal else []
-    held = _held_after_rescue(state, record) if node is None and command.wal_epoch_found else ()
+    held = _first_after_rescue(state, record) if node is None else ()
     wal = durability.registered(state, command, epoch)
     return Decision((record, *wal, *_given_up(state, lost), *held), Registered(broker_epoch=epoch))
 
 
-def _held_after_rescue(state: StateTables, node: NodeRegistered) -> tuple[Record, ...]:
-    """Open the streams that a rescue assigned to an unknown node, when that node registers with a used WAL.
+def _first_after_rescue(state: StateTables, node: NodeRegistered) -> tuple[Record, ...]:
+    """Return the records for the streams that a rescue assigned to an unknown node, when that node registers.
 
-    SAFETY: that WAL may hold their newest records. Closed streams would be reassigned if the start is slow or fails.
+    SAFETY: a used WAL may hold their newest records, so they are opened. Closed streams would be reassigned if the start
+    is slow or fails. With an empty WAL, any such records are lost.
     """
     if not state.partition_counts.get(NodeId(node.node_id)):
         return ()
+    own = [each for _, each in sorted(state.streams.items()) if each.assigned == node.node_id and not each.is_open]
+    if not node.wal_epoch_found:
+        return offset_gaps.after_wal_loss(state, own)
     return tuple(
         StreamOpened(
             stream_id=stream.stream_id,
@@ -145,15 +149,15 @@ def _held_after_rescue(state: StateTables, node: NodeRegistered) -> tuple[Record
             broker_epoch=node.broker_epoch,
             first_offset=max([stream.committed_end, *stream.opens[-1:]]),  # the rescue saw where the log ends
         )
-        for stream in sorted(state.streams.values(), key=lambda each: each.stream_id)
-        if stream.assigned == node.node_id and not stream.is_open
+        for stream in own
     )
 
 
 def _given_up(state: StateTables, streams: list[Stream]) -> tuple[Record, ...]:
     """Return the records that close streams without their unuploaded tails, so that their next owners can open them."""
     closed = (StreamClosed(stream_id=each.stream_id) for each in streams)
-    return (*producer_id_floors.raised(state, streams), *schemas_topic.wal_lost(state, streams), *closed)
+    gaps = offset_gaps.after_wal_loss(state, streams) if streams else ()
+    return (*producer_id_floors.raised(state, streams), *schemas_topic.wal_lost(state, streams), *gaps, *closed)
 
 
 def _repeated_registration(state: StateTables, node: NodeRow) -> Decision[Registered]:

@@ -7,7 +7,8 @@
 3. The objects are copied with the new cluster id. `extraction` rewrites those that hold other topics too, or are damaged.
 4. `gaps` replaces the damaged ranges, if the user accepts their loss.
 5. `log_ends` aborts the open transactions, deletes the transactional ids, and appends the records of `groups`.
-6. `new_metadata` builds the state, which is stored as a snapshot. Then the head is written, and the plan is deleted.
+6. `new_metadata` builds the state, and `next_offsets` adds the offsets that new records skip. It is stored as a snapshot.
+   Then the head is written, and the plan is deleted.
 
 Every object depends only on the plan, the point and its damage, and none is overwritten. So runs may be killed, and
 may overlap.

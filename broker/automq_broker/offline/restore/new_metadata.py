@@ -7,7 +7,7 @@ from typing import Final
 
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.ids import StreamEpoch, StreamId
-from automq_broker.metadata import durability, hidden, json_rows, keyspaces, links, restored
+from automq_broker.metadata import durability, hidden, json_rows, keyspaces, links, offset_gaps, restored
 from automq_broker.metadata.control import producer_ids
 from automq_broker.metadata.invariants import findings
 from automq_broker.metadata.keyspaces import RestoreOrigin
@@ -145,4 +145,5 @@ def _first_records(point: State, state: State, origin: RestoreOrigin) -> list[Re
         *restored.of_restored_cluster(origin),
         *([keyspaces.LINKS.record(paused)] if paused else ()),
         *durability.kept_default(point),
+        *offset_gaps.added(state, {}),  # it drops the gaps of the topics that are left out
     ]

@@ -29,7 +29,7 @@ from automq_broker.offline.damage import Loss, joined, summary
 from automq_broker.offline.metadata import read_cluster
 from automq_broker.offline.object_copy import ObjectCopier
 from automq_broker.offline.points import ListedPoint, read_point
-from automq_broker.offline.restore import gaps, new_metadata
+from automq_broker.offline.restore import gaps, new_metadata, next_offsets
 from automq_broker.offline.restore.extraction import extract
 from automq_broker.offline.restore.log_ends import LogEnds
 from automq_broker.offline.restore.selection import objects_of, selected_topics
@@ -56,6 +56,8 @@ class RestoreRequest:
     """Whether the cluster gets the point's users and ACLs, and not the newest that the source knows."""
     accepts_loss: bool = False
     """Whether the records in damaged objects are left out. Otherwise they fail the restore."""
+    has_gap: bool = True
+    """Whether new records get offsets beyond those that the source may have used since the point."""
 
     def matches(self, origin: RestoreOrigin) -> bool:
         """Whether an earlier run had this request."""
@@ -76,6 +78,8 @@ class RestoreResult:
     is_repeat: bool
     losses: tuple[Loss, ...] = ()
     """The records that this run has left out."""
+    gap_offsets: int = 0
+    """The least number of offsets that this run makes each partition skip."""
 
 
 class DamagedPoint(Refused):
@@ -135,6 +139,8 @@ async def restore(
             )
         await _check_keys(target, is_resumed=True)
         state, losses = await _write_data(source, target, origin, request, rng=rng, total=total, advance=advance)
+        if request.has_gap:
+            await next_offsets.add_gaps(state, source, origin, rng)
         if not request.has_users_of_point:
             await take_newest_users(state, source, origin.source_cluster_id, rng)
     except NotFound as error:
@@ -143,7 +149,8 @@ async def restore(
         raise DamagedPoint(f"the restore point is damaged: {error}. {_START_AGAIN}") from error
     await _write_head(target, state, rng)
     await _delete_plan(target)
-    return replace(_result(state, origin, is_repeat=False), losses=losses)
+    gap_offsets = next_offsets.gap_size(origin) if request.has_gap else 0
+    return replace(_result(state, origin, is_repeat=False), losses=losses, gap_offsets=gap_offsets)
 
 
 async def _stored_plan(target: DeadlineBucket) -> RestoreOrigin | None:
