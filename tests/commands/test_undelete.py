@@ -1,8 +1,11 @@
 """`automq topic undelete` and `purge --removed` against a real broker."""
 
+import time
+
 import pytest
-from commands.world import Shell, consume, produce, started
-from confluent_kafka import Consumer, TopicPartition
+from clients.confluent import read_partition
+from commands.world import Shell, automq, consume, produce, started
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from fakes.processes.child_process import wait_until
 
@@ -40,9 +43,9 @@ def test_a_wrong_retention_is_undone_with_the_commands_that_are_printed(broker):
     lines = shell("topic", "undelete", "orders").out.splitlines()
     assert consume(broker, "orders") == {0: "a", 1: "b"}
     correction, release = (line.split()[1:] for line in lines[-2:])
-    assert correction == ["topic", "configs", "orders", "--set", "retention.ms=604800000"]
-    assert shell(*correction).code == 0
-    assert "Retention deletes no record" in shell(*release, "--yes").err
+    assert "retention.ms=604800000" in correction
+    assert automq(*correction).code == 0
+    assert "Retention deletes no record" in automq(*release, "--yes").err
     assert consume(broker, "orders") == {0: "a", 1: "b"}
     assert "records undeleted" in broker.process.log()
 
@@ -68,3 +71,68 @@ def test_a_wrong_retention_in_the_config_file_is_undone_in_all_topics(broker):
     undeleted = shell("topic", "undelete", "--all", "--json").json["topics"]
     assert [(each["topic"], each["sets_hold"]) for each in undeleted] == [("one", False), ("two", False)]
     assert [consume(broker, topic) for topic in ("one", "two")] == [{0: "one"}, {0: "two"}]
+
+
+class Ledger:
+    """An exactly-once application that copies each payment of `payments` to `ledger`."""
+
+    def __init__(self, broker):
+        common = {"bootstrap.servers": broker.bootstrap, "log_level": 0, "reconnect.backoff.max.ms": 200}
+        group = {"group.id": "ledger", "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+        self.consumer = Consumer(common | group | {"queued.min.messages": 1, "max.partition.fetch.bytes": 100})
+        self.consumer.assign([TopicPartition("payments", 0)])
+        self.producer = Producer(common | {"transactional.id": "ledger"})
+        self.producer.init_transactions(30)
+
+    def book_next(self):
+        """Book one payment, and return its offset."""
+        while (message := self.consumer.poll(30)).error():
+            continue
+        self.producer.begin_transaction()
+        self.producer.produce("ledger", message.value(), partition=0)
+        done = [TopicPartition("payments", 0, message.offset() + 1)]
+        self.producer.send_offsets_to_transaction(done, self.consumer.consumer_group_metadata(), 30)
+        self.producer.commit_transaction(30)
+        return message.offset()
+
+
+def test_an_exactly_once_ledger_runs_through_a_wrong_retention_a_kill_and_the_undo(broker):
+    shell, acked = Shell(broker.bootstrap), {}
+    payer = Producer({"bootstrap.servers": broker.bootstrap, "enable.idempotence": True, "log_level": 0})
+
+    def pay(count, **more):
+        for _ in range(count):
+            value = b"payment %d" % len(acked)
+            payer.produce(
+                "payments",
+                value,
+                partition=0,
+                on_delivery=lambda _, each: acked.update({each.offset(): each.value()}),
+                **more,
+            )
+            assert payer.flush(30) == 0
+
+    pay(30)
+    ledger = Ledger(broker)
+    while ledger.book_next() < 4:
+        continue
+    assert shell("topic", "configs", "payments", "--set", "retention.ms=1").code == 0
+    wait_start(broker, "payments", 30)
+    not_expiring = {"timestamp": int(time.time() + 600) * 1000}
+    pay(5, **not_expiring)
+    while ledger.book_next() < 32:
+        continue
+    broker.kill()
+    broker.start()
+    pay(5, **not_expiring)
+    assert ledger.book_next() == 33
+    (undone,) = shell("topic", "undelete", "payments", "--json").json["topics"]
+    while ledger.book_next() < 39:
+        continue
+    ledger.consumer.close()
+
+    assert consume(broker, "payments") == {offset: value.decode() for offset, value in acked.items()}
+    ((hole,),) = (each["partitions"] for each in undone["missed"]["groups"])
+    assert (hole["has_jumped"], hole["end_offset"]) == (True, 30)
+    booked = [each.value() for each in read_partition(broker.bootstrap, "ledger", 0)]
+    assert booked == [acked[offset] for offset in range(40) if not hole["start_offset"] <= offset < 30]

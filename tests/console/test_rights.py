@@ -41,6 +41,8 @@ GUARDED = {
     "purge-topic": {"topic": "secret", "topic_id": str(UUID(int=7))},
     "release-effect": {"topic": "secret"},
     "release-hold": {"topic": "secret"},
+    "removed-records": {"topic": "secret"},
+    "undelete-records": {"topic": "secret"},
     "records": {"topic": "secret", "ranges": [[0, 0, 1]]},
     "send": {"topic": "secret", "value": "x"},
     "group": {"group": "secret"},
@@ -92,6 +94,7 @@ def test_a_user_may_do_what_acls_allow_and_no_more(secured: SecuredBroker) -> No
         "partitions",
         "topic-groups",
         "missed-records",
+        "removed-records",
         "users",
         "cluster",
     }

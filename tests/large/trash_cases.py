@@ -1,11 +1,13 @@
 """A trash with more topics than one page, through the admin API, the config APIs and the console."""
 
+import time
 from dataclasses import replace
 from unittest import mock
 from uuid import uuid4
 
 from automq_broker.contract import admin
 from automq_broker.metadata.keyspaces import RESTORE_HOLDS
+from automq_broker.wire.records import Record, encode_batch
 from large.admin_console_cases import Visitor, console_calls
 from large.cases import covers
 from large.large_broker import PARTITIONS, TOPICS, until
@@ -43,6 +45,23 @@ def trash_with_many_topics(large):
         visitor.ask("release-hold", topic="restored")
         visitor.ask("purge-topic", topic="trashed3", topic_id=str(ids[3]))
     visitor.ask("delete-topic", topic="restored")
+
+
+@covers(*console_calls("removed-records", "undelete-records"))
+def records_of_a_wide_topic_are_removed_and_undeleted(large):
+    partitions, visitor = range(1000), Visitor(large)
+    topic = {"name": "undeleted", "num_partitions": len(partitions), "replication_factor": 1}
+    large.tool.ok("CreateTopics", topics=[topic], timeout_ms=TIMEOUT_MS)
+    batch = bytes(encode_batch([Record(timestamp=int(time.time() * 1000), key=None, value=b"v")]))
+    data = [{"name": "undeleted", "partition_data": [{"index": index, "records": batch} for index in partitions]}]
+    large.tool.ok("Produce", 11, acks=-1, timeout_ms=TIMEOUT_MS, topic_data=data)
+    cuts = [{"name": "undeleted", "partitions": [{"partition_index": index, "offset": -1} for index in partitions]}]
+    large.tool.ok("DeleteRecords", topics=cuts, timeout_ms=TIMEOUT_MS)
+    with large.measuring(COMMIT_LINES):
+        assert visitor.ask("removed-records", topic="undeleted")["records_max"] == len(partitions)
+        visitor.ask("undelete-records", topic="undeleted")
+    assert {engine_of(large).partition("undeleted", index).log.start_offset for index in partitions} == {0}
+    visitor.ask("delete-topic", topic="undeleted")
 
 
 @covers("GET /v1/release-effects")

@@ -5,7 +5,18 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
 
-from automq_broker.console import brokers, former_offsets, groups, records, sending, tables, topics, trash, users
+from automq_broker.console import (
+    brokers,
+    former_offsets,
+    groups,
+    records,
+    removed,
+    sending,
+    tables,
+    topics,
+    trash,
+    users,
+)
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.schemas import subjects
 from automq_broker.console.schemas.process import DecodingProcess
@@ -38,6 +49,8 @@ KAFKA_CALLS: Final[dict[str, tuple[type[Question], Callable[[Client, Any], Await
     "restore-topic": (trash.Restore, trash.restore),
     "purge-topic": (trash.Trashed, trash.purge),
     "release-hold": (TopicRequest, trash.release),
+    "removed-records": (TopicRequest, removed.describe),
+    "undelete-records": (TopicRequest, removed.undelete),
     "records": (records.Read, records.read),
     "send": (sending.Send, sending.send),
     "groups": (EmptyRequest, groups.listing),

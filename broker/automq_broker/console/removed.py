@@ -6,12 +6,6 @@ from automq_broker.console.values import Json, TopicRequest
 from automq_broker.contract.removed_resource import CLIENT_ADVICE, PREFIX, UNDELETE, RemovedRecords
 
 
-class Undelete(TopicRequest):
-    """A web console request to bring back the records that were removed from `since_ms` on."""
-
-    since_ms: int
-
-
 async def describe(client: Client, request: TopicRequest) -> Json:
     """Return how much can be brought back, and until when."""
     (row,) = await topics.config_rows(client, PREFIX + request.topic)
@@ -19,7 +13,7 @@ async def describe(client: Client, request: TopicRequest) -> Json:
     return {**removed.model_dump(mode="json", exclude={"partitions"}), "records_max": removed.records_max}
 
 
-async def undelete(client: Client, request: Undelete) -> Json:
+async def undelete(client: Client, request: TopicRequest) -> Json:
     """Bring the records back, and return what the user must know about the topic's clients."""
-    await topics.alter(client, PREFIX + request.topic, {UNDELETE: str(request.since_ms)})
+    await topics.alter(client, PREFIX + request.topic, {UNDELETE: "0"})
     return {"advice": CLIENT_ADVICE}

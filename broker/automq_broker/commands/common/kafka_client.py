@@ -267,3 +267,11 @@ def _properties(path: Path | None) -> dict[str, str]:
     from automq_broker.commands.common.client_properties import read_client_properties  # noqa: PLC0415 - commands start fast
 
     return read_client_properties(path)
+
+
+def connection_options() -> list[str]:
+    """Return the connection options that the running command was given, for a command that it prints."""
+    if (context := click.get_current_context(silent=True)) is None:
+        return []
+    given = filter(is_given, ("bootstrap_server", "command_config"))
+    return [word for each in given for word in (f"--{each.replace('_', '-')}", str(context.params[each]))]

@@ -4,9 +4,7 @@ import time
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-import click
-
-from automq_broker.commands.common.kafka_client import RETRY_S, Cluster, is_given
+from automq_broker.commands.common.kafka_client import RETRY_S, Cluster, connection_options
 from automq_broker.commands.common.output import counted, echo, print_table
 from automq_broker.commands.group.non_consumer_groups import run_call
 from automq_broker.console import former_offsets
@@ -36,7 +34,7 @@ def missed_records(cluster: Cluster, removed: RemovedRecords) -> MissedRecords:
     """
     cluster = cluster.with_deadline()
     request = former_offsets.Missed(topic=removed.topic, partitions=removed.partitions)
-    call = partial(former_offsets.missed, options=_connection_options())
+    call = partial(former_offsets.missed, options=connection_options())
     while True:
         try:
             found = MissedRecords(**run_call(cluster, call, request))
@@ -66,11 +64,3 @@ def print_missed(found: MissedRecords) -> None:
         echo("No group with committed offsets has missed these records.")
     for note in found.notes:
         echo(f"Groups may be missing from this list: {note}.")
-
-
-def _connection_options() -> list[str]:
-    """Return the connection options that the running command was given, for a command that it prints."""
-    if (context := click.get_current_context(silent=True)) is None:
-        return []
-    given = filter(is_given, ("bootstrap_server", "command_config"))
-    return [word for each in given for word in (f"--{each.replace('_', '-')}", str(context.params[each]))]

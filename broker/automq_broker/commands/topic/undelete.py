@@ -6,14 +6,14 @@ from typing import Any, Final
 
 import click
 
-from automq_broker.commands.common.kafka_client import RETRY_S, Cluster, cluster_options
+from automq_broker.commands.common.kafka_client import RETRY_S, Cluster, cluster_options, connection_options
 from automq_broker.commands.common.output import echo, print_json, print_table
 from automq_broker.commands.common.partitions import offsets_at, partitions_of
 from automq_broker.commands.common.special_resources import act_on_resource, read_resource
 from automq_broker.commands.common.times import TIME_HELP, past_ms
 from automq_broker.commands.topic.removed import amount_text, removed_records
 from automq_broker.contract.removed_resource import CLIENT_ADVICE, PREFIX, UNDELETE, RemovedRecords
-from automq_broker.contract.terminal import shell_command, shell_word
+from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.errors import Refused
 
 _ROWS_MAX: Final = 20
@@ -43,6 +43,8 @@ def command(
     They get their old offsets, and no group is moved. If the topic's retention is still lower than before, the topic is
     put on hold.
     """
+    from automq_broker.commands.group.missed import missed_records, print_missed  # noqa: PLC0415 - commands start fast
+
     if is_all == bool(names):
         raise click.UsageError("name topics, or use --all")
     admin = cluster.with_deadline().admin()
@@ -53,14 +55,19 @@ def command(
     reports, held = [], []
     try:
         for plan in plans:
+            missed = missed_records(cluster, plan) if plan.partitions else None
             if plan.partitions and not dry_run:
                 act_on_resource(cluster.with_deadline(), admin, PREFIX + plan.topic, UNDELETE, str(since or 0))
                 _wait_readable(cluster.with_deadline(), admin, plan)
             is_held = bool(plan.partitions and plan.former_configs)
-            reports.append({**plan.model_dump(mode="json"), "sets_hold": is_held})
+            reports.append(
+                {**plan.model_dump(mode="json"), "sets_hold": is_held, "missed": missed and missed.as_json()}
+            )
             held += [plan] if is_held else []
             if not as_json:
                 _print_topic(plan, dry_run=dry_run)
+            if missed and not as_json:
+                print_missed(missed)
     finally:  # the topics before a refusal are undeleted
         if as_json:
             print_json({"is_dry_run": dry_run, "topics": reports})
@@ -112,6 +119,6 @@ def _print_next_steps(held: Sequence[RemovedRecords], *, dry_run: bool) -> None:
         "was changed, which may be the cluster's default or an AutoMQTopic, and release the hold:"
     )
     for plan in held[:_ROWS_MAX]:
-        former = "".join(f" --set {shell_word(f'{key}={value}')}" for key, value in plan.former_configs.items())
-        echo(f"  {shell_command('automq topic configs', plan.topic)}{former}")
-    echo(f"  {shell_command('automq topic release', *(each.topic for each in held))}")
+        former = [word for key, value in plan.former_configs.items() for word in ("--set", f"{key}={value}")]
+        echo("  " + shell_command("automq topic configs", plan.topic, options=[*former, *connection_options()]))
+    echo("  " + shell_command("automq topic release", *(each.topic for each in held), options=connection_options()))

@@ -18,6 +18,7 @@ import { TopicDurability } from "./topic-durability.js";
 import { TopicTable } from "./topic-table.js";
 import { sizeColumns } from "./topics.js";
 import { TopicHold } from "./trash.js";
+import { TopicRemoved } from "./undelete.js";
 
 const TABS = { records: "Records", partitions: "Partitions", groups: "Groups", configs: "Configs" };
 
@@ -43,6 +44,7 @@ export function Topic({ name, tab: requested }) {
     <//>
     <${TopicDurability} topic=${name} />
     <${TopicHold} topic=${name} />
+    <${TopicRemoved} key=${name} topic=${name} />
     <${LinkedTopicNote} topic=${name} />
     <${TopicTable} topic=${name} />
     <${Tabs} label="Topic" tabs=${TABS} current=${tab} href=${(each) => link("topic", { name, tab: each })} />
