@@ -73,6 +73,19 @@ def test_a_wrong_retention_in_the_config_file_is_undone_in_all_topics(broker):
     assert [consume(broker, topic) for topic in ("one", "two")] == [{0: "one"}, {0: "two"}]
 
 
+def test_a_topic_with_many_partitions_is_described(broker):
+    shell, partitions = Shell(broker.bootstrap), range(700)
+    assert shell("topic", "create", "wide", "--partitions", len(partitions)).code == 0
+    producer = Producer({"bootstrap.servers": broker.bootstrap})
+    for index in partitions:
+        producer.produce("wide", b"v", partition=index)
+    assert producer.flush(30) == 0
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    for each in admin.delete_records([TopicPartition("wide", index, 1) for index in partitions]).values():
+        each.result(30)
+    assert "Removed: up to 700 records" in shell("topic", "describe", "wide").out
+
+
 class Ledger:
     """An exactly-once application that copies each payment of `payments` to `ledger`."""
 

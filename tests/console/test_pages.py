@@ -316,9 +316,9 @@ def test_a_group_is_found_through_its_topic_and_deleted(page: Page, up: UpProces
     expect(rows(page, "Groups").filter(has_text="obsolete").locator("td").last).to_have_text("10")
     page.get_by_role("link", name="obsolete").click()
     press(page, "Delete group")
-    expect(page.get_by_role("button", name="Delete permanently")).to_be_disabled()
+    expect(page.get_by_role("button", name="Delete", exact=True)).to_be_disabled()
     page.get_by_label("Type the group's name").fill("obsolete")
-    press(page, "Delete permanently")
+    press(page, "Delete")
     expect(page.locator("h1")).to_have_text("Groups")
     client = AdminClient(config(up))
     assert "obsolete" not in {group.group_id for group in client.list_consumer_groups().result().valid}

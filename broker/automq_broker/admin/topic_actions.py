@@ -17,6 +17,7 @@ from automq_broker.concurrency.time_slicer import Priority
 from automq_broker.contract import admin
 from automq_broker.contract.admin.refusals import LINKED, POLICY_VIOLATION, Refusal
 from automq_broker.contract.trash import HOLD_CONFIG
+from automq_broker.handlers.common.config_audit import changed_fields
 from automq_broker.handlers.common.schema_validation import check_registry_is_on
 from automq_broker.handlers.common.trash import TrashActions
 from automq_broker.handlers.context import BrokerConfigs
@@ -159,6 +160,7 @@ class TopicActions:
             raise Refused(f"Unknown topic config name: {hidden}")
         check_registry_is_on(wanted.set, self._configs)
         if wanted.set or wanted.unset:
+            current = self._metadata.state.configs(ResourceType.TOPIC, topic.name)
             await self._metadata.submit(
                 SetConfigs(
                     resource_type=ResourceType.TOPIC,
@@ -167,7 +169,7 @@ class TopicActions:
                     deletes=wanted.unset,
                 )
             )
-            _note("configs changed", topic=topic.name, set=list(wanted.set), unset=list(wanted.unset))
+            _note("configs changed", topic=topic.name, **changed_fields(current, wanted.set, wanted.unset))
         if wanted.partitions is not None and wanted.partitions > len(topic.streams):
             await self._metadata.submit(CreatePartitions(topic_id=wanted.topic_id, total=wanted.partitions))
             _note("partitions added", topic=topic.name, partitions=wanted.partitions)

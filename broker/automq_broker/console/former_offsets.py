@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
-from automq_broker.console import topics
 from automq_broker.console.groups import GroupRequest, coordinator_of, list_at
 from automq_broker.console.kafka.client import Client, TopicPartition
+from automq_broker.console.removed import read as read_removed
 from automq_broker.console.values import ROW_COST, EmptyRequest, Json, Offset, TopicRequest
-from automq_broker.contract import removed_resource, resets_resource
-from automq_broker.contract.removed_resource import RemovedOffsets, RemovedRecords
+from automq_broker.contract import resets_resource
+from automq_broker.contract.removed_resource import RemovedOffsets
 from automq_broker.contract.resets_resource import Jump, SavedChange, UndoneOffset
 from automq_broker.contract.terminal import shell_command
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
@@ -96,8 +96,7 @@ async def missed(client: Client, request: Missed, options: Sequence[str] = ()) -
     """
     removed = request.partitions
     if removed is None:
-        (entry,) = await topics.config_rows(client, removed_resource.PREFIX + request.topic)
-        removed = RemovedRecords.model_validate_json(entry.value).partitions
+        removed = (await read_removed(client, request.topic)).partitions
     ranges = {TopicPartition(request.topic, each.partition): each for each in removed}
     metadata = await client.metadata([GROUPS_TOPIC])
     lists = await asyncio.gather(*(list_at(client, (broker.host, broker.port)) for broker in metadata.brokers))

@@ -3,13 +3,17 @@
 from automq_broker.console import topics
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.values import Json, TopicRequest
-from automq_broker.contract.removed_resource import CLIENT_ADVICE, PREFIX, UNDELETE, RemovedRecords
+from automq_broker.contract.removed_resource import CLIENT_ADVICE, PREFIX, UNDELETE, RemovedRecords, parse
+
+
+async def read(client: Client, topic: str) -> RemovedRecords:
+    """Return a topic's removed records."""
+    return parse((row.name, row.value) for row in await topics.config_rows(client, PREFIX + topic))
 
 
 async def describe(client: Client, request: TopicRequest) -> Json:
     """Return how much can be brought back, and until when."""
-    (row,) = await topics.config_rows(client, PREFIX + request.topic)
-    removed = RemovedRecords.model_validate_json(row.value)
+    removed = await read(client, request.topic)
     return {**removed.model_dump(mode="json", exclude={"partitions"}), "records_max": removed.records_max}
 
 

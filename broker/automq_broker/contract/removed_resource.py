@@ -1,12 +1,13 @@
 """How Kafka clients reach removed records: through the topic resource `removed:NAME` of the config APIs, alone in a request.
 
-- DescribeConfigs returns one entry, named like the topic, with its `RemovedRecords` as JSON. `removed:NAME:MS` counts only
-  what was removed from that time on. `removed:` has an empty entry for each topic with removed records.
+- DescribeConfigs returns the topic's `RemovedRecords`, as `entries` encodes them. `removed:NAME:MS` counts only what was
+  removed from that time on. `removed:` has an empty entry for each topic with removed records.
 - IncrementalAlterConfigs sets one entry, UNDELETE or PURGE.
 
 Apache Kafka and older brokers refuse both with INVALID_TOPIC_EXCEPTION.
 """
 
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from pydantic import Field
@@ -19,6 +20,8 @@ UNDELETE: Final = "undelete"
 """The entry that brings records back. Its value is a time in ms; what was removed earlier stays removed."""
 PURGE: Final = "purge"
 """The entry that deletes the removed records for good. Its value is ignored."""
+
+_SUMMARY: Final = "summary"
 
 CLIENT_ADVICE: Final = (
     "No group was moved. Share groups and standbys do not get these records again; copy the topic to a standby anew."
@@ -52,3 +55,19 @@ class RemovedRecords(Answer):
     def records_max(self) -> int:
         """The number of offsets, of which transaction markers and compaction may have taken some."""
         return sum(each.end_offset - each.start_offset for each in self.partitions)
+
+
+def entries(removed: RemovedRecords) -> Iterator[tuple[str, str]]:
+    """Yield the names and values of the entries. Each partition has its own, because a value has at most 32 767 bytes."""
+    yield _SUMMARY, removed.model_dump_json(exclude={"partitions"})
+    for each in removed.partitions:
+        yield str(each.partition), f"{each.start_offset} {each.end_offset}"
+
+
+def parse(found: Iterable[tuple[str, str]]) -> RemovedRecords:
+    """Return what `entries` has encoded."""
+    values = dict(found)
+    summary = RemovedRecords.model_validate_json(values.pop(_SUMMARY))
+    rows = sorted((int(index), *map(int, value.split())) for index, value in values.items())
+    offsets = (RemovedOffsets(partition=index, start_offset=start, end_offset=end) for index, start, end in rows)
+    return summary.model_copy(update={"partitions": tuple(offsets)})

@@ -95,3 +95,11 @@ def test_pages_join_without_gap_or_repeat(caller: Caller, world: MetaWorld) -> N
         seen += [each["name"] for each in page["topics"]]
         after = page["next"]
     assert seen == names
+
+
+def test_the_audit_log_has_the_old_and_new_values_of_configs(caller: Caller, caplog: pytest.LogCaptureFixture) -> None:
+    apply(caller, create=[{"name": "orders", "topic_id": FIRST, "configs": {"retention.ms": "1000"}}])
+    caplog.set_level("INFO", "automq.audit")
+    apply(caller, change=[{"topic_id": FIRST, "set": {"retention.ms": "1"}}])
+    (fields,) = (vars(each) for each in caplog.records if each.message == "configs changed")
+    assert (fields["old.retention.ms"], fields["new.retention.ms"]) == ("1000", "1")

@@ -6,12 +6,12 @@ from typing import Any
 from automq_broker.commands.common.kafka_client import Cluster
 from automq_broker.commands.common.output import age_text, counted, size_text, time_text
 from automq_broker.commands.common.special_resources import read_resource
-from automq_broker.contract.removed_resource import PREFIX, RemovedRecords
+from automq_broker.contract.removed_resource import PREFIX, RemovedRecords, parse
 
 
 def removed_records(cluster: Cluster, admin: Any, name: str, since_ms: int = 0) -> RemovedRecords:
     """Return what can be brought back of the records that were removed from a time on. Raises Refused."""
-    return RemovedRecords.model_validate_json(read_resource(cluster, admin, f"{PREFIX}{name}:{since_ms}")[name])
+    return parse(read_resource(cluster, admin, f"{PREFIX}{name}:{since_ms}").items())
 
 
 def amount_text(removed: RemovedRecords) -> str:

@@ -6,6 +6,7 @@ from typing import Any, Final, NamedTuple
 
 from automq_broker.concurrency.time_slicer import Priority, TimeSlicer, run_sliced
 from automq_broker.console.values import ROW_COST
+from automq_broker.contract.resets_resource import CONSOLE_CLIENT_ID
 from automq_broker.kafka_client.connection import Address, ClientProfile, Connection, checked_topic
 from automq_broker.kafka_client.properties import ClusterEndpoint
 from automq_broker.kafka_client.sasl import Login, log_in
@@ -142,7 +143,7 @@ class Client:
                 idle.closing.cancel()
                 return idle.connection, idle.until
         tls = await asyncio.to_thread(self._target.tls) if self._target.tls else None
-        profile = ClientProfile("automq-console", _RANGES, _FRAME_BYTES_MAX)
+        profile = ClientProfile(CONSOLE_CLIENT_ID, _RANGES, _FRAME_BYTES_MAX)
         connection = await Connection.open(self._target.shortcuts.get(address, address), tls, address[0], profile)
         try:
             reuse_s = min(_REUSE_S, await log_in(connection, self._login) / 2) if self._login else _REUSE_S

@@ -16,6 +16,7 @@ was chosen or the request names them. A restored topic has the read-only `automq
 from collections.abc import Awaitable, Mapping
 from functools import cached_property
 
+from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.contract import tables
 from automq_broker.contract.config_rows import ConfigRow, ConfigSource, ConfigType
 from automq_broker.contract.restore import CLUSTER_HOLD_ENTRY, RELEASE_COMMAND, Hold
@@ -95,7 +96,8 @@ async def _describe_special(
     except ClientFault as fault:
         result.error_code, result.error_message = fault.code, fault.message
     else:
-        result.configs = EncodedRows([codec.encode(_result(row, request), context.api_version) for row in rows])
+        steps = mapped(lambda row: codec.encode(_result(row, request), context.api_version), rows, _ENTRY_COST)
+        result.configs = EncodedRows(await run_sliced(steps))
     return DescribeConfigsResponse(results=[result])
 
 

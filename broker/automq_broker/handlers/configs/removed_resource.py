@@ -7,13 +7,14 @@ have been removed to erase them, and AlterConfigs, because it may set the hold.
 from typing import Final
 
 from automq_broker.concurrency.time_slicer import run_sliced
+from automq_broker.contract import removed_resource
 from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.contract.removed_resource import PREFIX, PURGE, UNDELETE, RemovedOffsets, RemovedRecords
 from automq_broker.handlers.authorization import Operation, check_topic, topic_named
 from automq_broker.handlers.configs.trash_resource import only_entry, read_only_row, require
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
-from automq_broker.kernel.steps import Steps
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.metadata import features, hidden
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.wire.apis.k44_incremental_alter_configs import IncrementalAlterConfigsRequest
@@ -31,7 +32,7 @@ async def entries(resource_name: str, context: RequestContext) -> list[ConfigRow
         return await run_sliced(_topics(context))
     check_topic(Operation.DESCRIBE, name, context)
     found = await run_sliced(_described(await _topic(name, context), _time_ms(since or "0"), context))
-    return [read_only_row(name, found.model_dump_json())]
+    return await run_sliced(mapped(lambda entry: read_only_row(*entry), removed_resource.entries(found), _TOPIC_COST))
 
 
 async def act(request: IncrementalAlterConfigsRequest, context: RequestContext) -> None:
