@@ -23,6 +23,7 @@ from automq_broker.metadata import imports
 from automq_broker.metadata.commands import CATCH_UP, CreateTopic
 from automq_broker.metadata.imports import AddToImport, BeginImport
 from automq_broker.metadata.internal_topics import INTERNAL_PARTITIONS, TRANSACTIONS_TOPIC
+from automq_broker.metadata.keyspaces import POINTS
 from automq_broker.metadata.points import KeepPoint
 from automq_broker.metadata.rows import UNPLACED, ObjectRow, RangeRow
 from automq_broker.metadata.trash import FinishImport
@@ -81,8 +82,9 @@ class ImportCalls:
         state.decide(command)  # refuses before anything is changed
         if request.is_dry_run:
             return ImportState(now_ms=now_ms)
-        if request.point:
-            await self.metadata.submit(KeepPoint(number=request.point, until_ms=now_ms + _POINT_KEPT_MS))
+        point, until_ms = POINTS.get(state, request.point), now_ms + _POINT_KEPT_MS
+        if point is not None and point.expires_ms < until_ms:
+            await self.metadata.submit(KeepPoint(number=point.number, until_ms=until_ms))
         if request.has_transactions:
             await self._create_transactions_topic()
         ids = await self.metadata.submit(command)

@@ -13,6 +13,7 @@ from unittest.mock import patch
 
 from automq_broker.commands.common.points import take_point
 from automq_broker.contract import admin
+from automq_broker.contract.admin.points import DEFAULT_KEEP_MS
 from bench import programs
 from bench.cluster import Cluster, cluster_of
 from bench.delayed_s3 import ENVIRONMENT, delayed_s3
@@ -24,7 +25,6 @@ from fakes.processes.child_process import ServerFailed, rss_peak_bytes_of, wait_
 _RECORDS, _RECORD_BYTES, _PARTITIONS = 100_000, 10_000, 1000
 _TOPIC, _OTHER_TOPIC = "orders", "other"
 _PATIENCE_S = 60
-_KEEP_MS = 3_600_000
 
 
 def topic_import(bench: Bench) -> list[Row]:
@@ -45,7 +45,7 @@ def topic_import(bench: Bench) -> list[Row]:
             "rdkafka_load", "produce", cluster.bootstrap, _TOPIC, messages=bench.messages(_RECORDS),
             size=_RECORD_BYTES, partitions=_PARTITIONS, acks="all", linger_ms=100, batch_size=262144,
         )  # fmt: skip
-        take_point(cluster.api(cluster.controller() or 1), _KEEP_MS)
+        take_point(cluster.api(cluster.controller() or 1), DEFAULT_KEEP_MS)
         for broker in cluster.brokers:
             wait_zeroed(broker)
         producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 3, "linger.ms": 0})

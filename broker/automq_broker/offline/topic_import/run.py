@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 from typing import Any, Final, TypeVar
+from uuid import UUID
 
 from automq_broker.contract.admin.imports import (
     ROWS_MAX,
@@ -33,8 +34,9 @@ Send = Callable[[BeginImportRequest | AddToImportRequest | FinishImportRequest],
 
 _Job = tuple[Callable[[int], Coroutine[Any, Any, ImportedObject | None]], int]
 """A function that stores an object under the given id, and the bytes of the source that it covers."""
+_Running = tuple[asyncio.Task[ImportedObject | None], int]
 
-_OBJECTS_AT_ONCE: Final = 12
+_OBJECTS_AT_ONCE: Final = 16
 """The objects that are not committed yet. This bounds the memory, and the orphans that a kill leaves."""
 _PASS_S: Final = 1800.0
 """A pass ends long before its lease, its point and its place in the trash expire."""
@@ -112,26 +114,29 @@ class Importer:
         if topic.topic_id not in self.cluster.trash:  # another run has finished it
             return True
         copies = [self.cluster.streams[stream_id] for stream_id in topic.streams]
-        starts = zip(copies, self.source.starts, strict=True)
-        for epochs in _chunks(list(self._epochs(copies))):
-            await self.send(AddToImportRequest(topic_id=topic.topic_id, epochs=epochs))
-        for some in _chunks([(copy.stream_id, start) for copy, start in starts if start > copy.committed_end]):
-            await self.send(AddToImportRequest(topic_id=topic.topic_id, starts=some))
         writer = Writer(
             source=self.source, bucket=self.bucket, cluster_id=self.cluster.cluster_id, topic=topic, now_ms=begun.now_ms
         )
         jobs = deque(self._jobs(writer, copies))
         self._report(self._left_bytes - sum(size for _, size in jobs))
-        await self._store_and_commit(writer, jobs, deque(range(*begun.object_ids)))
+        offsets = self._offsets(topic.topic_id, copies)
+        await self._store_and_commit(topic.topic_id, offsets, jobs, deque(range(*begun.object_ids)))
         return not jobs and (await self.send(FinishImportRequest(topic_id=topic.topic_id))).is_finished
 
-    def _epochs(self, copies: Sequence[Stream]) -> Iterator[tuple[int, int, int]]:
-        """Yield the missing leader epochs. The batches keep theirs, and one more begins at the end, for the markers."""
-        for stream, copy in zip(self.source.streams, copies, strict=True):
-            written = [each for each in stream.epochs() if each[1] < stream.committed_end]
-            for epoch, first in (*written, (stream.epoch + 1, stream.committed_end)) if stream.committed_end else ():
-                if epoch > copy.epoch:
-                    yield copy.stream_id, epoch, first
+    def _offsets(self, topic_id: UUID, copies: Sequence[Stream]) -> list[AddToImportRequest]:
+        """Return the requests that add the missing leader epochs and start offsets. The batches keep their epochs."""
+        epochs = [
+            (copy.stream_id, epoch, min(first, stream.committed_end))
+            for stream, copy in zip(self.source.streams, copies, strict=True)
+            for epoch, first in stream.epochs()
+            if epoch > copy.epoch
+        ]
+        partitions = zip(copies, self.source.starts, strict=True)
+        starts = [(copy.stream_id, start) for copy, start in partitions if start > copy.committed_end]
+        return [
+            *(AddToImportRequest(topic_id=topic_id, epochs=some) for some in _chunks(epochs)),
+            *(AddToImportRequest(topic_id=topic_id, starts=some) for some in _chunks(starts)),
+        ]
 
     def _jobs(self, writer: Writer, copies: Sequence[Stream]) -> Iterator[_Job]:
         source, ends = self.source, [each.committed_end for each in copies]
@@ -142,29 +147,27 @@ class Importer:
         for streams in _chunks(unmarked if source.has_transactions else []):
             yield partial(writer.abort_open, streams), 0
 
-    async def _store_and_commit(self, writer: Writer, jobs: deque[_Job], ids: deque[int]) -> None:
-        """Take jobs until the pass ends, and commit their objects in order, as many at once as are stored."""
+    async def _store_and_commit(
+        self, topic_id: UUID, offsets: list[AddToImportRequest], jobs: deque[_Job], ids: deque[int]
+    ) -> None:
+        """Take jobs until the pass ends, and commit their objects in order. `offsets` are sent first."""
         loop = asyncio.get_running_loop()
-        ends_at, running = loop.time() + _PASS_S, deque[tuple[asyncio.Task[ImportedObject | None], int]]()
+        ends_at, running = loop.time() + _PASS_S, deque[_Running]()
         try:
             while True:
                 while jobs and ids and len(running) < _OBJECTS_AT_ONCE and loop.time() < ends_at:
                     store, size = jobs.popleft()
                     running.append((asyncio.create_task(store(ids.popleft())), size))
+                while offsets:
+                    await self.send(offsets.pop(0))
                 if not running:
                     return
                 await running[0][0]
-                objects, rows, done = list[ImportedObject](), 0, 0
-                while running and running[0][0].done():
-                    if (stored := running[0][0].result()) is not None:
-                        if (rows := rows + len(stored.ranges)) > ROWS_MAX:
-                            break
-                        objects.append(stored)
-                    done += running.popleft()[1]
+                objects, size = _take_stored(running)
                 if objects:
-                    await self.send(AddToImportRequest(topic_id=writer.topic.topic_id, objects=tuple(objects)))
+                    await self.send(AddToImportRequest(topic_id=topic_id, objects=objects))
                     self._failures = 0
-                self._report(done)
+                self._report(size)
         finally:
             for task, _ in running:
                 task.cancel()
@@ -173,6 +176,19 @@ class Importer:
     def _report(self, size_bytes: int) -> None:
         self._left_bytes -= size_bytes
         self.advance(size_bytes)
+
+
+def _take_stored(running: deque[_Running]) -> tuple[tuple[ImportedObject, ...], int]:
+    """Take the first jobs that are done, as many as fit into one request. Return their objects and their size."""
+    objects: list[ImportedObject] = []
+    rows = size = 0
+    while running and running[0][0].done():
+        if (stored := running[0][0].result()) is not None:
+            if (rows := rows + len(stored.ranges)) > ROWS_MAX:
+                break
+            objects.append(stored)
+        size += running.popleft()[1]
+    return tuple(objects), size
 
 
 def _chunks(rows: Sequence[T]) -> Iterator[tuple[T, ...]]:

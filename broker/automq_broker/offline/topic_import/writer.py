@@ -36,6 +36,7 @@ from automq_broker.wire.batches import read_batch_header, stamp
 from automq_broker.wire.markers import Marker, encode_marker
 
 _READS_AT_ONCE: Final = 32
+_READ_BYTES: Final = 6 << 20
 _PART_BYTES: Final = 6 << 20
 
 _Blocks = Sequence[tuple[ObjectId, IndexEntry]]
@@ -117,13 +118,13 @@ class Writer:
                 data = bytearray(
                     encode_marker(marker, producer_id=producer_id, producer_epoch=epoch, now_ms=self.now_ms)
                 )
-                stamp(data, offset, stream.epoch + 1)
+                stamp(data, offset, stream.epoch)
                 producers.end(read_batch_header(data), marker, offset, self.now_ms)
                 batches.append(Batch(Offset(offset), Offset(offset), 1, self.now_ms, [data]))
         if not batches:
             return None
         checkpoint = producers.snapshot(Offset(last.end + len(batches)), last.end)
-        return self._slice(stream.partition, stream.epoch + 1, batches, checkpoint)
+        return self._slice(stream.partition, stream.epoch, batches, checkpoint)
 
     def _slice(self, partition: int, epoch: int, batches: Sequence[Batch], checkpoint: Buffer) -> StreamSlice:
         return StreamSlice(
@@ -175,17 +176,18 @@ class Writer:
         yield [part, *tail]
 
     async def _read(self, blocks: _Blocks) -> list[Buffer]:
-        by_object: defaultdict[ObjectId, list[IndexEntry]] = defaultdict(list)
+        """Return the bytes of these blocks. COST: one connection is slow, so even one object is read through several."""
+        by_place: defaultdict[tuple[ObjectId, int], list[IndexEntry]] = defaultdict(list)
         for object_id, entry in sorted(blocks, key=lambda each: each[1].position):
-            by_object[object_id].append(entry)
+            by_place[object_id, entry.position // _READ_BYTES].append(entry)
         found: dict[tuple[ObjectId, int], Buffer] = {}
 
-        async def read(object_id: ObjectId) -> None:
-            key, entries = data_key(object_id), by_object[object_id]
+        async def read(place: tuple[ObjectId, int]) -> None:
+            key, entries = data_key(place[0]), by_place[place]
             batches = await intact_blocks(partial(self.source.bucket.get_data, key), entries)
             if len(batches) < len(entries):
                 raise Corrupt(f"{key} has a damaged block")
-            found.update(((object_id, position), batch.segments[0]) for position, batch in batches.items())
+            found.update(((place[0], position), batch.segments[0]) for position, batch in batches.items())
 
-        await for_each(by_object, read, _READS_AT_ONCE)
+        await for_each(by_place, read, _READS_AT_ONCE)
         return [found[object_id, entry.position] for object_id, entry in blocks]

@@ -408,3 +408,15 @@ def test_an_import_keeps_its_own_point_and_a_rescue_tells_it_from_its_source(is_
         assert [imports.is_unfinished(state, each) for each in state.trash] == [True] * (not is_finished)
 
     run_virtual(scenario())
+
+
+def test_adjacent_ranges_of_several_objects_share_a_new_object(monkeypatch):
+    monkeypatch.setattr(sources, "OBJECT_BYTES", 1 << 20)
+    store = backup()
+
+    async def scenario(cluster, node):
+        await imported(cluster, store)
+        assert len(cluster.control.state.objects) == 2  # the second has the marker
+        await check_orders(node)
+
+    with_broker(scenario)

@@ -42,7 +42,7 @@ from automq_broker.offline.topic_import.source import open_source
 from automq_broker.ports import NotFound
 
 _CALLS: Final = {call.question: call for call in admin.IMPORT_CALLS}
-_FREE_MEMORY_BYTES: Final = 64 << 20
+_FREE_MEMORY_BYTES: Final = 256 << 20
 _CALL_S: Final = 60.0
 _MEMORY_POLL_S: Final = 0.05
 _ROWS_MAX: Final = 20
