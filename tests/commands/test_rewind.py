@@ -6,7 +6,7 @@ import random
 import shlex
 import socket
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from itertools import islice
 
 import pytest
@@ -18,7 +18,7 @@ from automq_broker.wire.batches import stamp_crc
 from automq_broker.wire.frames import encode_request
 from automq_broker.wire.records import Record, encode_batch
 from click.testing import CliRunner
-from commands.world import SETTINGS, Shell, automq
+from commands.world import SETTINGS, Shell, automq, started
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka import admin as kafka
 from fakes.processes.broker_process import BrokerProcess
@@ -30,14 +30,14 @@ pytestmark = pytest.mark.thorough
 BEFORE, AFTER = 1_700_000_000_000, 1_700_000_200_000
 TIME = "2023-11-14T22:15:00Z"
 """It lies between BEFORE and AFTER."""
+PROMPT_CLEANER = {"log.cleaner.backoff.ms": "100", "s3.wal.upload.interval.ms": "200"}
 
 
 @pytest.fixture(scope="module")
 def closed(tmp_path_factory):
     settings = {
         **SETTINGS,
-        "log.cleaner.backoff.ms": "100",
-        "s3.wal.upload.interval.ms": "200",
+        **PROMPT_CLEANER,
         "automq.schema.registry.enable": "true",
         "automq.schema.registry.port": str(free_ports(1)[0]),
     }
@@ -49,12 +49,15 @@ class Topic:
     """A compacted topic, whose cleaner waits until `compact` is called."""
 
     def __init__(self, broker, name, partitions=1, **configs):
-        self.broker, self.name, self.partitions = broker, name, partitions
-        self.client = {"bootstrap.servers": broker.bootstrap, "log_level": 2}
-        self.admin, self.shell = kafka.AdminClient(self.client), Shell(broker.bootstrap)
+        self.name, self.partitions = name, partitions
+        self.connect(broker)
         config = {"cleanup.policy": "compact", **{key.replace("_", "."): value for key, value in configs.items()}}
         self.admin.create_topics([kafka.NewTopic(name, partitions, config=config)])[name].result(20)
         self.producer = self.new_producer()
+
+    def connect(self, broker):
+        self.broker, self.client = broker, {"bootstrap.servers": broker.bootstrap, "log_level": 2}
+        self.admin, self.shell = kafka.AdminClient(self.client), Shell(broker.bootstrap)
 
     def new_producer(self, **more):
         producer = Producer({**self.client, "message.max.bytes": 10**8, "compression.type": "gzip", **more})
@@ -396,3 +399,36 @@ def test_wrong_arguments_change_nothing(new):
         assert reason in str(topic.rewind_in_process(*options).exception)
     assert not topic.is_held
     assert topic.rewind()["records"] == 0
+
+
+@pytest.mark.skip_in_ci
+def test_a_restored_cluster_is_rewound_across_its_offset_gap_with_an_imported_history(tmp_path):
+    (token := tmp_path / "token").write_text("a-token-of-sixteen-characters")
+    settings = {**PROMPT_CLEANER, "automq.admin.token.file": str(token)}
+
+    def succeeds(*arguments, broker=None):
+        admin = [f"--admin=http://127.0.0.1:{broker.admin_port}", f"--token-file={token}"] if broker else []
+        ended = automq(*arguments, *admin)
+        assert ended.code == 0, ended.err
+
+    with ExitStack() as stack:
+        stack.callback((old := started(tmp_path / "old", str(tmp_path / "old-bucket"), **settings)).stop)
+        topic = Topic(old, "prices")
+        topic.write(BEFORE, (b"a", b"good"), (b"b", b"good"))
+        topic.write(AFTER, (b"a", b"bad"))
+        succeeds("point", "take", broker=old)
+    succeeds("restore", "--from", tmp_path / "old-bucket", "--to", tmp_path / "bucket")
+    with ExitStack() as stack:
+        stack.callback((broker := started(tmp_path / "new", str(tmp_path / "bucket"), **settings)).stop)
+        topic.connect(broker)
+        topic.write(AFTER, (b"b", b"bad"), (b"new", b"bad"), producer=topic.new_producer())
+        plan = topic.rewind("--dry-run")
+        assert (plan["records"], plan["partitions"][0]["end_offset"] > 2**27) == (3, True)
+
+        succeeds("point", "take", broker=broker)
+        succeeds("cluster", "release-holds", "--yes", broker=broker)
+        topic.compact()
+        assert len(topic.rewind(code=3)["left"]) == 3
+        succeeds("topic", "import", "prices", "--as", "before", "--bucket", tmp_path / "bucket", broker=broker)
+        topic.rewind("--history", "before", "--release")
+        assert (topic.values(), topic.is_held) == ({b"a": b"good", b"b": b"good"}, False)

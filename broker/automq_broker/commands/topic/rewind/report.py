@@ -67,7 +67,7 @@ class Report:
             lines += [f"{self.older} of the records have earlier timestamps, but follow a later one; see --to-offsets."]
         if self.compacted:
             lines += [
-                f"Compaction or retention has reached these records in {counted(self.compacted, 'partition')}. "
+                f"Some records since then may be gone in {counted(self.compacted, 'partition')}. "
                 "A key of which no record is left there, not even a tombstone, is not found."
             ]
         if self.groups:
