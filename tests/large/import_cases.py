@@ -23,7 +23,7 @@ def import_with_many_partitions(large):
         large.call(add, topic_id=topic_id, epochs=[(each, 3, 0) for each in streams])
         large.call(add, topic_id=topic_id, starts=[(each, 5) for each in streams])
         ranges = [(each, 3, 5, 9, 0, 1, 4, begun.now_ms, 0, 0) for each in streams]
-        row = {"object_id": begun.object_ids[0], "size": 9, "crc": 0, "created_ms": begun.now_ms, "index_position": 1}
+        row = {"object_id": begun.first_object_id, "size": 9, "crc": 0, "created_ms": begun.now_ms, "index_position": 1}
         large.call(add, topic_id=topic_id, objects=[row | {"ranges": ranges}])
         assert state.streams[streams[-1]].committed_end == 9
         large.call(admin.PURGE_TOPIC, topic_id=topic_id)  # the object was never stored

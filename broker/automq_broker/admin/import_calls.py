@@ -90,7 +90,7 @@ class ImportCalls:
         ids = await self.metadata.submit(command)
         if earlier is None:
             audit.info("topic import started", extra={"topic": request.name, "origin": request.origin, **_BY})
-        return ImportState(now_ms=now_ms, object_ids=(ids.first, ids.end))
+        return ImportState(now_ms=now_ms, first_object_id=ids.first, end_object_id=ids.end)
 
     async def _create_transactions_topic(self) -> None:
         """SAFETY: the engine looks for aborted transactions only if this topic exists."""

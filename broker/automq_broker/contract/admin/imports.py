@@ -76,4 +76,5 @@ class ImportState(Answer):
 
     is_finished: bool = False
     now_ms: int
-    object_ids: tuple[int, int] = Field(default=(0, 0), description="The first leased id, and the one after the last.")
+    first_object_id: int = 0
+    end_object_id: int = Field(default=0, description="The id after the last one that the importer may use.")

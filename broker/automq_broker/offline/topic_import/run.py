@@ -109,7 +109,7 @@ class Importer:
         _, self.cluster = await read_cluster(self.bucket, self.rng)
         topic = imports.find(self.cluster, self.name, self.source.origin)
         # SAFETY: the cluster id does not tell its bucket from a copy, whose objects the brokers could not read.
-        if topic is None or self.cluster.next_object_id < begun.object_ids[1]:
+        if topic is None or self.cluster.next_object_id < begun.end_object_id:
             raise Refused("the bucket's metadata lacks the import: it is a copy of the cluster's bucket, or was purged")
         if topic.topic_id not in self.cluster.trash:  # another run has finished it
             return True
@@ -120,7 +120,9 @@ class Importer:
         jobs = deque(self._jobs(writer, copies))
         self._report(self._left_bytes - sum(size for _, size in jobs))
         offsets = self._offsets(topic.topic_id, copies)
-        await self._store_and_commit(topic.topic_id, offsets, jobs, deque(range(*begun.object_ids)))
+        await self._store_and_commit(
+            topic.topic_id, offsets, jobs, deque(range(begun.first_object_id, begun.end_object_id))
+        )
         return not jobs and (await self.send(FinishImportRequest(topic_id=topic.topic_id))).is_finished
 
     def _offsets(self, topic_id: UUID, copies: Sequence[Stream]) -> list[AddToImportRequest]:

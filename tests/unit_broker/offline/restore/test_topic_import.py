@@ -328,7 +328,7 @@ def test_the_controller_refuses_objects_that_would_break_a_log():
         (other,) = await cluster.make_topic("other", 1, 1)
         calls, state = ImportCalls(cluster.control, LoopClock(), NoSettings()), cluster.control.state
         begun = await calls.change(BeginImportRequest(cluster_id=state.cluster_id, name="t", origin="o", partitions=1))
-        topic, first = imports.find(cluster.control.state, "t", "o"), begun.object_ids[0]
+        topic, first = imports.find(cluster.control.state, "t", "o"), begun.first_object_id
         own = topic.streams[0]
 
         async def add(object_id, stream_id, epoch, start, end):
