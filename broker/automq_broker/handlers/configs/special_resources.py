@@ -12,6 +12,7 @@ from automq_broker.contract import resets_resource as resets
 from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.contract.hold_resource import PREFIX as HOLD_PREFIX
 from automq_broker.contract.removed_resource import PREFIX as REMOVED_PREFIX
+from automq_broker.contract.rewind_resource import PREFIX as REWIND_PREFIX
 from automq_broker.contract.tables import GAPS_PREFIX
 from automq_broker.contract.trash_resource import PREFIX as TRASH_PREFIX
 from automq_broker.handlers.configs import (
@@ -20,6 +21,7 @@ from automq_broker.handlers.configs import (
     hold_resource,
     removed_resource,
     resets_resource,
+    rewind_resource,
     trash_resource,
 )
 from automq_broker.handlers.context import RequestContext
@@ -38,6 +40,7 @@ DESCRIBED: Final[Mapping[str, Entries]] = {
     resets.PREFIX: resets_resource.entries,
     resets.DELETED_PREFIX: resets_resource.deleted_groups,
     resets.JUMPS_PREFIX: resets_resource.jumps,
+    REWIND_PREFIX: rewind_resource.entries,
 }
 """For DescribeConfigs. It lists the trash itself, which needs no wait."""
 
@@ -46,6 +49,7 @@ ALTERED: Final[Mapping[str, Action]] = {
     HOLD_PREFIX: hold_resource.act,
     REMOVED_PREFIX: removed_resource.act,
     resets.PREFIX: resets_resource.act,
+    REWIND_PREFIX: rewind_resource.act,
 }
 """For IncrementalAlterConfigs."""
 

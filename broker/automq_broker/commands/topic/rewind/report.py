@@ -8,7 +8,7 @@ from typing import Final
 
 import click
 
-from automq_broker.commands.common.kafka_client import is_given
+from automq_broker.commands.common.kafka_client import connection_options
 from automq_broker.commands.common.output import counted, echo, time_text
 from automq_broker.commands.topic.rewind.plan import LEFT, Plan, Request, Verdict
 from automq_broker.contract.terminal import shell_command, shell_word
@@ -105,7 +105,7 @@ class Report:
 
     def hold_lines(self) -> list[str]:
         """Return how to go on while the topic stays on hold."""
-        releasing = shell_command("automq topic release", self.request.name, options=_connection_options())
+        releasing = shell_command("automq topic release", self.request.name, options=connection_options())
         return [
             "The topic stays on hold, so that retention and compaction keep its earlier values.",
             f"  To continue the rewind: {self.repetition()}",
@@ -124,7 +124,7 @@ class Report:
             "--release": self.releases_hold,
         }
         options += [flag for flag, is_set in flags.items() if is_set]
-        return shell_command("automq topic rewind", request.name, options=[*options, *_connection_options()])
+        return shell_command("automq topic rewind", request.name, options=[*options, *connection_options()])
 
     def offsets_text(self) -> str:
         """Return the value of --to-offsets, or ""."""
@@ -165,9 +165,3 @@ class Report:
 
 def _text(key: bytes) -> str:
     return key.decode(errors="backslashreplace")
-
-
-def _connection_options() -> list[str]:
-    given = click.get_current_context().params
-    names = filter(is_given, ("bootstrap_server", "command_config"))
-    return [word for name in names for word in (f"--{name.replace('_', '-')}", str(given[name]))]
