@@ -12,6 +12,7 @@ from sim.environment.loop import SeededLoop, run_seeded
 from sim.groups.run import GroupsRun
 from sim.links.run import LinkRun
 from sim.options import Options
+from sim.points.importer import ImportsRun
 from sim.points.run import PointsRun
 from sim.pools import PoolsRun
 from sim.run import Outcome, Run
@@ -27,6 +28,7 @@ _RUNS = {
     "groups": GroupsRun,
     "links": LinkRun,
     "points": PointsRun,
+    "imports": ImportsRun,
     "pools": PoolsRun,
     "trash": ClusterTrashRun,
     "undelete": ClusterUndeleteRun,

@@ -388,6 +388,13 @@ MUTANTS = {
         workload="points",
         first_seed=4,
     ),
+    "an import that leaves transactions open": Mutant(
+        (Edit("offline/topic_import/writer.py", "if producer.is_open:", "if False:"),),
+        ("P6",),
+        brokers=3,
+        workload="imports",
+        first_seed=5,
+    ),
     "a restore point that does not wait for markers": Mutant(
         (Edit("engine/point_hold.py", "while self._commits.is_committing:", "while False:"),),
         ("P2",),

@@ -155,7 +155,7 @@ class ClusterErasure:
             )
         if held:
             run.problems.append(
-                f"a restore's hold keeps expired and replaced records readable in {_some_of(held)}. "
+                f"a hold keeps expired and replaced records readable in {_some_of(held)}. "
                 "Run `automq topic release NAME` for each topic"
             )
         run.step = "rewriting objects"

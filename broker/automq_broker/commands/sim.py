@@ -36,6 +36,7 @@ Examples:
 @click.option("--trash", is_flag=True, help="Simulate topics that are deleted, restored and purged.")
 @click.option("--undelete", is_flag=True, help="Simulate records that are removed and undeleted.")
 @click.option("--points", is_flag=True, help="Simulate restore points. Requires several brokers.")
+@click.option("--imports", is_flag=True, help="Simulate topic imports. Requires several brokers.")
 @click.option(
     "--copies",
     is_flag=True,
@@ -62,6 +63,7 @@ def command(
     trash: bool,
     undelete: bool,
     points: bool,
+    imports: bool,
     copies: bool,
     seed: int,
     minutes: float,
@@ -83,6 +85,7 @@ def command(
         "trash": trash,
         "undelete": undelete,
         "points": points,
+        "imports": imports,
     }
     workload, *others = [name for name, is_set in flags.items() if is_set] or ["plain"]
     if others:

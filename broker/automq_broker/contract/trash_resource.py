@@ -24,7 +24,7 @@ PURGE: Final = "purge"
 RELEASE: Final = "release"
 """The entry that releases the hold of the existing topic NAME. Its value is ignored."""
 
-HOLD_MEANING: Final = "retention and compaction are paused, because the topic was restored"
+HOLD_MEANING: Final = "retention and compaction are paused since a restore or an undo"
 _SAME_NAME_ADVICE: Final = (
     "Consumer groups rejoin and resume at their restored offsets. If consumers store their own offsets, discard those "
     "of a newer topic with this name."

@@ -12,8 +12,10 @@ from uuid import UUID
 
 from automq_broker.kernel.errors import AutomqError
 from automq_broker.kernel.ids import NodeId, StreamId
+from automq_broker.metadata import imports
 from automq_broker.metadata.keyspaces import TAKEN_STREAMS, TakenStreams
 from automq_broker.metadata.records import (
+    RANGE_COLUMNS,
     BlockLeased,
     NodeRegistered,
     NodeTakenOver,
@@ -21,7 +23,7 @@ from automq_broker.metadata.records import (
     Record,
     StreamOpened,
 )
-from automq_broker.metadata.rows import NodeRow
+from automq_broker.metadata.rows import NO_NODE, UNPLACED, NodeRow
 from automq_broker.metadata.serde import head as heads
 from automq_broker.metadata.serde.command_codec import decode_answer, decode_command
 from automq_broker.metadata.serde.head import Head
@@ -128,12 +130,27 @@ class CommittedMetadata:
             else:
                 self.takeovers += 1
                 self.on_takeover(record)
+        elif self._is_of_import(record):
+            return
         elif isinstance(record, StreamOpened):
             self._judge_open(record)
             self.moves += self._last_owner.get(record.stream_id, record.node_id) != record.node_id
             self._last_owner[record.stream_id] = record.node_id
         elif isinstance(record, ObjectAdded | BlockLeased):
             self._judge_epoch(record.node_id, record.broker_epoch, type(record).__name__)
+
+    def _is_of_import(self, record: Record) -> bool:
+        """Whether a record is of no broker, and changes no stream outside of an unfinished import."""
+        match record:
+            case BlockLeased() if record.node_id == UNPLACED:
+                return True
+            case ObjectAdded() if record.node_id == UNPLACED:
+                stream_ids = list(record.ranges[::RANGE_COLUMNS])
+            case StreamOpened() if record.node_id == NO_NODE:
+                stream_ids = [record.stream_id]
+            case _:
+                return False
+        return all(imports.is_unfinished(self.state, self.state.streams[each].topic_id) for each in stream_ids)
 
     def _judge_log(self, record: NodeRegistered) -> None:
         known, found = self.logs.get(record.node_id), self.started_on.get(record.incarnation)

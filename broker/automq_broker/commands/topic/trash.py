@@ -141,7 +141,7 @@ def purge(cluster: Cluster, name: str, topic_id: UUID | None, is_all: bool, remo
 @_yes_option
 @cluster_options
 def release(cluster: Cluster, names: tuple[str, ...], yes: bool) -> None:
-    """Release the hold of a restored topic.
+    """Release the hold that a restore or an undo has set.
 
     Retention and compaction run again. The command first shows what they delete.
     """

@@ -28,7 +28,7 @@ class Topic(Answer):
     link: str = Field(default="", description="The link that copies this topic. Empty once the topic is promoted.")
     durability: TopicDurability
     is_held: bool = Field(
-        default=False, description="Whether retention and compaction are paused, because the topic was restored."
+        default=False, description="Whether retention and compaction are paused since a restore or an undo."
     )
     held_since_ms: int | None = Field(default=None, description="When that hold began, in ms since the epoch.")
 

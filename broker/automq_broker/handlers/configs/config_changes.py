@@ -176,7 +176,7 @@ def _without_read_only_entries(change: Change, context: RequestContext) -> Chang
     is_held = HOLD_CONFIG in context.services.metadata.state.configs(ResourceType.TOPIC, change.resource_name)
     wants_hold = change.upserts.get(HOLD_CONFIG, str(is_held)).lower() == "true" and HOLD_CONFIG not in change.deletes
     if wants_hold != is_held:
-        message = f"{HOLD_CONFIG} is read-only: a restore sets it, and `automq topic release` removes it."
+        message = f"{HOLD_CONFIG} is read-only: a restore or an undo sets it, and `automq topic release` removes it."
         raise ClientFault(ErrorCode.INVALID_CONFIG, message)
     ignored = {*READ_ONLY_ENTRIES, HOLD_CONFIG, CLUSTER_HOLD_ENTRY, *tables.READ_ONLY_ENTRIES}
     return replace(change, upserts={key: new for key, new in change.upserts.items() if key not in ignored})

@@ -95,7 +95,7 @@ export function TopicHold({ topic }) {
   if (!data?.is_held) return null;
   return html`<div class="row" role="group" aria-label="Hold">
     <${Badge} tone="warn">On hold<//>
-    <span class="muted">Retention and compaction are paused, because the topic was restored.</span>
+    <span class="muted">Retention and compaction are paused since a restore or an undo.</span>
     <${Action} label="Release hold" content=${Release} topic=${topic} onDone=${refresh} />
   </div>`;
 }
