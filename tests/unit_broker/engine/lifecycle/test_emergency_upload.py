@@ -54,10 +54,10 @@ async def sequences_after_retries(world: World, *, is_log_lost: bool) -> list[in
         partition, found = life.running.engine.partition("t", 0), []
         for sequence in (2, 3):
             await partition.append(batch(sequence))
-        while len(found) < partition.log.high_watermark:
-            read = memoryview(b"".join(await partition.read(Offset(len(found)), 1 << 20)))
-            found += [header.base_sequence for _, header in records.iter_headers(read)]
-        return found
+        while (offset := found[-1].last_offset + 1 if found else 0) < partition.log.high_watermark:
+            read = memoryview(b"".join(await partition.read(Offset(offset), 1 << 20)))
+            found += [header for _, header in records.iter_headers(read)]
+        return [header.base_sequence for header in found if header.records_count]
 
 
 @pytest.mark.parametrize("is_log_lost", [True, False], ids=["lost", "back"])

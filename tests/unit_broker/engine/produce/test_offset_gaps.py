@@ -11,6 +11,7 @@ import pytest
 from automq_broker.contract import offset_gaps as sizes
 from automq_broker.contract.durability import FEATURE
 from automq_broker.contract.offset_gaps import GAP_OFFSETS, distance, offset_before
+from automq_broker.contract.tables import PartitionOffsets
 from automq_broker.engine.txn_index import marker_scan
 from automq_broker.handlers.configs import gaps_resource
 from automq_broker.handlers.fetch import fetch
@@ -235,6 +236,9 @@ def test_a_share_group_that_had_lost_records_gets_the_new_ones():
         acquisition = Acquisition(member_id="m", config=config, records_left=10, bytes_left=1 << 20)
         taken = acquisition.take(state, offset, share_batches.split(await partition.read(offset, 1)), 0)
         assert taken.ranges == [(NEXT, NEXT + 1, 1)]
+        gaps = offset_gaps.of_stream(life.control.state, partition.stream_id)
+        assert [each.lag(NEXT + 1, gaps) for each in (ShareState(0), ShareState(3), state.snapshot())] == [2, 1, 1]
+        assert PartitionOffsets(0, NEXT + 1, 3, gaps).lag == 1
 
     after_a_loss(work)
 

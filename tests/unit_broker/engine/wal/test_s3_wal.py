@@ -4,6 +4,7 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from automq_broker.contract.offset_gaps import GAP_OFFSETS
 from automq_broker.assembly.config import engine_config
 from automq_broker.engine.lifecycle import startup as engine_start
 from automq_broker.kernel.errors import Fenced, Refused
@@ -195,7 +196,7 @@ def test_deleted_wal_is_abandoned_only_on_request_and_its_records_are_reported()
         async with world.life(config=PACED) as life:
             await life.start(accept_wal_loss=True)
             await topic(life)
-            assert (await appending(life)).base_offset == 3
+            assert (await appending(life)).base_offset == 3 + GAP_OFFSETS
             await asyncio.sleep(10)
             assert bulks(world) == 1, "what was given up is swept"
 
