@@ -5,11 +5,14 @@ import uuid
 from types import SimpleNamespace
 
 import pytest
+from automq_broker.contract.durability import FEATURE
+from automq_broker.contract.offset_gaps import GAP_OFFSETS
 from automq_broker.engine.shares import share_partition_leader as share_leader
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.kernel.errors import Retry
 from automq_broker.metadata.commands import AcceptWalLoss, AssignStreams, CreatePartitions, CreateTopic, SetConfigs
 from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
+from automq_broker.metadata.keyspaces import FEATURE_LEVELS
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.shares.messages import Action, ShareState, StateCall, TopicIdPartition
 from fakes.coordinators.group_broker import story
@@ -127,8 +130,11 @@ class Brokers:
         await self.cluster.assign(self.streams, node_id)
         await self.nodes[node_id].serves(self.streams)
 
-    async def lose_first_log(self):
+    async def lose_first_log(self, *, has_gap=False):
+        """Without `has_gap`, the upgrade is not finished, so new records reuse the lost offsets."""
         await self.nodes[1].die()
+        if not has_gap:
+            await self.cluster.control.submit(FEATURE_LEVELS.command({FEATURE: 1}))
         epoch, volume = await self.cluster.take_over(1), self.cluster.control.state.nodes[1].volume
         await self.cluster.control.submit(
             AcceptWalLoss(node_id=1, expected_epoch=epoch, volume_uuid=volume.uuid, volume_handle=volume.handle)
@@ -177,6 +183,25 @@ def test_records_that_take_the_offsets_of_a_lost_log_are_delivered(owners, accep
             await brokers.move(owner)
             await brokers.queues[owner].put(4)
         assert await brokers.work(owners[-1]) == [*left, *range(3, 3 + 4 * len(owners))]
+
+    run_virtual(in_cluster(scenario))
+
+
+@pytest.mark.parametrize("is_finished", [True, False])
+def test_records_beyond_a_gap_are_delivered_once_those_before_it_are_finished(is_finished):
+    async def scenario(cluster):
+        brokers = Brokers(cluster)
+        await brokers.start()
+        await brokers.queues[1].put(3)
+        await brokers.queues[1].engine.uploader.upload_all()
+        await brokers.queues[1].put(3)
+        await brokers.work(1, (0, int(is_finished)), (2, 5))
+        await brokers.lose_first_log(has_gap=True)
+        await brokers.move(3)
+        await brokers.queues[3].put(2)
+        if not is_finished:
+            assert await brokers.work(3, (1, 1)) == [1]
+        assert await brokers.work(3) == [3 + GAP_OFFSETS, 4 + GAP_OFFSETS]
 
     run_virtual(in_cluster(scenario))
 

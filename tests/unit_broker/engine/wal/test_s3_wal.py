@@ -4,8 +4,8 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from automq_broker.contract.offset_gaps import GAP_OFFSETS
 from automq_broker.assembly.config import engine_config
+from automq_broker.contract.offset_gaps import GAP_OFFSETS
 from automq_broker.engine.lifecycle import startup as engine_start
 from automq_broker.kernel.errors import Fenced, Refused
 from automq_broker.objects.keys import WAL_PREFIX, parse_wal_segment_key, wal_claim_key
