@@ -155,7 +155,8 @@ class Checker:
             self._report(Kind.NON_MONOTONIC_POLL, number, f"{name} was given {offset} after {last}")
             return
         values = self._partition(number).values
-        left_out = [between for between in range(last + 1, offset) if between in values]
+        span = range(last + 1, offset)  # a lost WAL leaves millions of offsets without a record
+        left_out = sorted(each for each in min(span, values, key=len) if each in span and each in values)
         if left_out:
             self._report(Kind.SKIPPED_POLL, number, f"{name} was given {offset} after {last}, not {left_out[0]}")
 

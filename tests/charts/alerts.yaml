@@ -138,7 +138,7 @@ AutoMQConsumerLagGrows:
     with: {group: g, topic: t}
   silent:
     at: 45m
-    series: {'automq_partition_end_offset{pod="b0",topic="t",partition="0"}': "50000+100x60", 'automq_group_committed_offset{pod="b1",group="g",topic="t",partition="0"}': "0+100x60", 'automq_group_committed_offset{pod="b1",group="small",topic="t",partition="0"}': "50000x60"}
+    series: {'automq_partition_end_offset{pod="b0",topic="t",partition="0"}': "50000+100x60", 'automq_group_committed_offset{pod="b1",group="g",topic="t",partition="0"}': "0+100x60", 'automq_group_committed_offset{pod="b1",group="small",topic="t",partition="0"}': "50000x60", 'automq_partition_end_offset{pod="b0",topic="gap",partition="0"}': "5x25 134217800x35", 'automq_group_committed_offset{pod="b1",group="g",topic="gap",partition="0"}': "5x60", 'automq_group_adjusted_offset{pod="b1",group="g",topic="gap",partition="0"}': "_x26 134217733x34"}
 
 AutoMQLinkTopicFailed:
   fires: {at: 3m, series: {'automq_link_failed_topics{pod="b0",link="old",reason="Diverged"}': "0 1x10"}, with: {link: old, reason: Diverged}}

@@ -20,6 +20,7 @@ from sim.trace import Trace
 from sim.transactions.run import TransactionRun
 from sim.trash.run import ClusterTrashRun, StandaloneTrashRun
 from sim.undelete import ClusterUndeleteRun, StandaloneUndeleteRun
+from sim.wal_losses import WalLossRun
 from sim.world import World
 
 _RUNS = {
@@ -72,4 +73,6 @@ async def _outcome(options: Options, trace: Trace, world_of: Any) -> Outcome:
         return await StandaloneTrashRun(options, trace).outcome()
     if options.workload == "undelete":
         return await StandaloneUndeleteRun(options, trace).outcome()
+    if options.workload == "wal loss":
+        return await WalLossRun(options, trace).outcome()
     return await Run(options, trace, world_of).outcome()

@@ -579,6 +579,17 @@ MUTANTS = {
         ("U2",),
         workload="undelete",
     ),
+    "a fast path without the offset limit": Mutant(
+        (Edit("log/partition.py", "            and count <= self.offset_limit - self.end_offset\n", ""),),
+        ("G1", "G2"),
+        workload="wal loss",
+    ),
+    "a leader without a bound for its uncommitted offsets": Mutant(
+        (Edit("engine/produce/offset_limit.py", "        if end > known_end + bound:", "        if False:"),),
+        ("G1", "G2"),
+        workload="wal loss",
+        first_seed=4,
+    ),
     "a volume that is given up before the follower's takeover": _with_copies(
         ("S3",),
         15,
@@ -612,6 +623,7 @@ IN_CI = (
     "a marker for a trashed partition that counts as written",
     "a restore point that lets transactions commit",
     "a takeover of zonal streams",
+    "a fast path without the offset limit",
 )
 """A mutant or two for each kind of simulation show that its checks still work. `make test-all` runs the others."""
 

@@ -7,7 +7,7 @@ from tools.dashboards.panels import BROKER, BROKERS, CLUSTER, SOURCE, Dashboard,
 LAG: Final = (
     'sum by (group) (clamp_min(max by (topic, partition) (automq_partition_end_offset{job="$cluster"})'
     " - on (topic, partition) group_right () max by (group, topic, partition)"
-    ' (automq_group_committed_offset{job="$cluster"}), 0))'
+    ' (automq_group_adjusted_offset{job="$cluster"} or automq_group_committed_offset{job="$cluster"}), 0))'
 )
 """Query for each group's lag over all partitions, regardless of which brokers are the leaders and the coordinator."""
 

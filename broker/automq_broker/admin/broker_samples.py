@@ -14,6 +14,7 @@ from automq_broker.admin.exposition import in_steps
 from automq_broker.cluster.balance import Goal
 from automq_broker.contract import metrics
 from automq_broker.contract.metrics import Sample, Total
+from automq_broker.contract.offset_gaps import Gaps, distance
 from automq_broker.contract.restore import Hold
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.recovery_times import RecoveryTimes
@@ -25,9 +26,10 @@ from automq_broker.engine.engine import Engine
 from automq_broker.engine.produce.backpressure import WalBackpressure
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps, mapped
-from automq_broker.metadata import points, restored, trash
+from automq_broker.metadata import offset_gaps, points, restored, trash
 from automq_broker.metadata.rows import NodeStatus, ResourceType
 from automq_broker.metadata.state import State
+from automq_broker.metadata.state_tables import StateTables
 
 LAG_ROWS_MAX = 20_000
 _GROUPS = "groups_"
@@ -269,7 +271,7 @@ def partition_samples(engine: Engine) -> Steps[list[Sample]]:
     return [Sample(metrics.PRODUCERS, sum(producers)), *(yield from in_steps(end_samples(ends)))]
 
 
-def group_samples(groups: Groups, end_of: Callable[[str, int], int | None]) -> Iterator[Sample]:
+def group_samples(groups: Groups, end_of: Callable[[str, int], int | None], state: StateTables) -> Iterator[Sample]:
     """Yield group counts by state, and each group's offset and lag per partition.
 
     `end_of` returns a partition's high watermark, or None if another broker serves it; the lag is then unknown here.
@@ -279,17 +281,26 @@ def group_samples(groups: Groups, end_of: Callable[[str, int], int | None]) -> I
     for name, count in figures.items():
         if name.startswith(_GROUPS):
             yield Sample(metrics.GROUPS, count, (name.removeprefix(_GROUPS),))
-    for state in ("active", "loading", "failed"):
-        yield Sample(metrics.GROUP_PARTITIONS, figures.get(f"shards_{state}", 0), (state,))
+    for name in ("active", "loading", "failed"):
+        yield Sample(metrics.GROUP_PARTITIONS, figures.get(f"shards_{name}", 0), (name,))
     yield Sample(metrics.GROUP_MEMBERS, figures.get("members", 0))
     for group, topic, partition, offset in islice(groups.committed_offsets(), LAG_ROWS_MAX):
         labels = (group, topic, str(partition))
         yield Sample(metrics.GROUP_OFFSET, offset, labels)
+        gaps = offset_gaps.of_partition(state, topic, partition)
+        if gaps and (skipped := _skipped_in_bucket(state, topic, partition, gaps, offset)):
+            yield Sample(metrics.GROUP_ADJUSTED_OFFSET, offset + skipped, labels)
         end = end_of(topic, partition)
         if end is not None:
             # A commit beyond the end (a recreated topic, a manually set offset) is not a negative lag.
-            yield Sample(metrics.GROUP_LAG, max(0, end - offset), labels)
+            yield Sample(metrics.GROUP_LAG, max(0, distance(gaps, offset, end)), labels)
     yield Sample(metrics.GROUP_LAG_OMITTED, max(0, figures.get("offsets", 0) - LAG_ROWS_MAX))
+
+
+def _skipped_in_bucket(state: StateTables, topic: str, partition: int, gaps: Gaps, offset: int) -> int:
+    """Return the offsets of gaps from `offset` to the committed end. A leader uploads a gap as soon as it has covered it."""
+    end = max(offset, state.streams[state.stored_topics[state.topic_ids[topic]].streams[partition]].committed_end)
+    return end - offset - distance(gaps, offset, end)
 
 
 def transaction_samples(transactions: Transactions, now_ms: int) -> Iterator[Sample]:

@@ -29,7 +29,7 @@ from automq_broker.handlers.context import BrokerConfigs
 from automq_broker.kernel.errors import ClientFault, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
 from automq_broker.kernel.steps import Steps
-from automq_broker.metadata import copies, features
+from automq_broker.metadata import copies, features, offset_gaps
 from automq_broker.metadata.commands import (
     CATCH_UP,
     AcceptWalLoss,
@@ -363,7 +363,11 @@ def _log_lost_partitions(
         stream = state.streams.get(stream_id)
         if stream is not None:
             topic = state.stored_topics[stream.topic_id].name
-            found.append(admin.LostBehind(topic=topic, partition=stream.partition, committed_end=end))
+            gap = offset_gaps.last(state, stream_id)
+            next_offset = gap.stop if end < gap.stop else None
+            found.append(
+                admin.LostBehind(topic=topic, partition=stream.partition, committed_end=end, continues_at=next_offset)
+            )
         yield _ROW_COST
     found.sort(key=attrgetter("topic", "partition"))
     for each in found:

@@ -7,6 +7,7 @@ from automq_broker.admin.broker_samples import LAG_ROWS_MAX
 from automq_broker.contract import metrics
 from automq_broker.contract.metrics import Sample
 from automq_broker.handlers.context import ShareServices
+from automq_broker.metadata import offset_gaps
 
 _EVENTS = (
     "delivered",
@@ -37,8 +38,9 @@ def share_samples(shares: ShareServices) -> Iterator[Sample]:
         locks += sum(run.end - run.first for run in state.acquired())
         if row < LAG_ROWS_MAX:
             partition = leader.partition
+            gaps = offset_gaps.of_stream(sessions.around.metadata.state, partition.stream_id)
             labels = (leader.group_id, partition.topic, str(partition.index))
-            yield Sample(metrics.SHARE_LAG, state.snapshot().lag(partition.log.high_watermark), labels)
+            yield Sample(metrics.SHARE_LAG, state.snapshot().lag(partition.log.high_watermark, gaps), labels)
     yield Sample(metrics.SHARE_LOCKS, locks)
     for group_id, topic, index, offset in islice(shares.coordinators.start_offsets(), LAG_ROWS_MAX):
         yield Sample(metrics.SHARE_START_OFFSET, offset, (group_id, topic, str(index)))

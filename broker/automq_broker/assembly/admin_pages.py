@@ -196,7 +196,7 @@ class AdminPages:
             lambda: copy_samples.protection_samples(control.state, engine.node_id, copy_samples.copied_topics(engine))
         )
         self._metrics.add_source(lambda: broker_samples.control_samples(control))
-        self._metrics.add_large_source(lambda: in_steps(broker_samples.group_samples(groups, end_of)))
+        self._metrics.add_large_source(lambda: in_steps(broker_samples.group_samples(groups, end_of, control.state)))
         self._metrics.add_large_source(
             lambda: in_steps(broker_samples.transaction_samples(transactions, self.clock.now_ms()))
         )

@@ -12,7 +12,15 @@ from automq_broker.console import topics
 from automq_broker.console.kafka.client import Client, TopicPartition, leaders
 from automq_broker.console.kafka.offsets import LATEST, Offsets, list_offsets
 from automq_broker.console.members import by_name, members
-from automq_broker.console.positions import Position, Positions, Wanted, commit, positions, set_start_offsets
+from automq_broker.console.positions import (
+    Position,
+    Positions,
+    Wanted,
+    commit,
+    gaps_in_lags,
+    positions,
+    set_start_offsets,
+)
 from automq_broker.console.values import (
     ROW_COST,
     EmptyRequest,
@@ -24,6 +32,7 @@ from automq_broker.console.values import (
     TopicRequest,
 )
 from automq_broker.contract.admin import Question
+from automq_broker.contract.offset_gaps import Gaps
 from automq_broker.kafka_client.connection import Address, checked
 from automq_broker.kernel.errors import ClientFault, Refused, Retry
 from automq_broker.kernel.steps import Steps, collected, mapped
@@ -37,6 +46,8 @@ from automq_broker.wire.apis.k16_list_groups import ListGroupsRequest
 from automq_broker.wire.apis.k32_describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from automq_broker.wire.apis.k42_delete_groups import DeleteGroupsRequest
 from automq_broker.wire.codes import ErrorCode
+
+_Gaps = dict[TopicPartition, Gaps]
 
 _NAMED_PARTITIONS_MAX: Final = 32
 """OffsetFetch returns a row for each group and named partition, so for a larger topic all offsets are usually fewer."""
@@ -97,11 +108,12 @@ async def _listing(client: Client, topic: str | None, wanted: Wanted) -> Json:
                 shown.append((row, offsets))
                 partitions.update(offsets)
     ends = await _ends(client, partitions)
+    gaps = await gaps_in_lags(client, (offsets for _, offsets in shown), ends)
     notes = [each.note for each in lists if each.note]
     if topic is not None and any(len(each.committed) < len(each.groups) for each in lists):
         notes.append("the offsets of some groups cannot be read")
     return {
-        "groups": await run_sliced(collected(_summary(row, offsets, ends) for row, offsets in shown)),
+        "groups": await run_sliced(collected(_summary(row, offsets, ends, gaps) for row, offsets in shown)),
         "notes": list(dict.fromkeys(notes)),
         # The page polls less often when a call has to fetch more offsets.
         "partitions": fetched,
@@ -125,12 +137,13 @@ async def describe(client: Client, request: GroupRequest) -> Json:
         set() if row.group_type.lower() == "streams" else await run_sliced(_assigned(found or []))
     )
     ends, ordered = await _ends(client, shown), await run_sliced(_sorted(shown))
+    gaps = await gaps_in_lags(client, [committed], ends)
     return {
-        **await run_sliced(_summary(row, committed, ends)),
+        **await run_sliced(_summary(row, committed, ends, gaps)),
         **(await _dead_letters(client, request.group) if row.group_type.lower() == "share" else {}),
         "members": found,
         "partitions": await run_sliced(
-            mapped(lambda each: _partition(each, committed.get(each), ends.get(each)), ordered, ROW_COST)
+            mapped(lambda each: _partition(each, committed.get(each), ends.get(each), gaps), ordered, ROW_COST)
         ),
     }
 
@@ -168,8 +181,8 @@ def _sorted(partitions: set[TopicPartition]) -> Steps[Iterator[TopicPartition]]:
     return (each for topic in sorted(by_topic) for each in sorted(by_topic[topic]))
 
 
-def _partition(partition: TopicPartition, position: Position | None, end: int | None) -> Json:
-    offset, lag = (position.offset, position.lag(end)) if position else (None, None)
+def _partition(partition: TopicPartition, position: Position | None, end: int | None, gaps: _Gaps) -> Json:
+    offset, lag = (position.offset, position.lag(end, gaps.get(partition, ()))) if position else (None, None)
     return {**partition._asdict(), "committed": offset, "end": end, "lag": lag}
 
 
@@ -210,20 +223,20 @@ async def _check_in_range(client: Client, request: Reset) -> None:
             )
 
 
-def _summary(row: Any, committed: Positions, ends: Offsets) -> Steps[Json]:
+def _summary(row: Any, committed: Positions, ends: Offsets, gaps: _Gaps) -> Steps[Json]:
     yield ROW_COST
     return {
         "name": row.group_id,
         "type": row.group_type.lower(),
         "state": row.group_state,
         "topics": sorted({each.topic for each in committed}),
-        "lag": (yield from _lag(committed, ends)),
+        "lag": (yield from _lag(committed, ends, gaps)),
     }
 
 
-def _lag(committed: Positions, ends: Offsets) -> Steps[int | None]:
+def _lag(committed: Positions, ends: Offsets, gaps: _Gaps) -> Steps[int | None]:
     """Return the total lag, or None unless the lag of every partition is known: a partial sum would be misleading."""
-    lags = yield from mapped(lambda each: committed[each].lag(ends.get(each)), committed, 1)
+    lags = yield from mapped(lambda each: committed[each].lag(ends.get(each), gaps.get(each, ())), committed, 1)
     return None if not lags or None in lags else sum(max(0, lag or 0) for lag in lags)
 
 

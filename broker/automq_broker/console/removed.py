@@ -14,7 +14,7 @@ async def read(client: Client, topic: str) -> RemovedRecords:
 async def describe(client: Client, request: TopicRequest) -> Json:
     """Return how much can be brought back, and until when."""
     removed = await read(client, request.topic)
-    return {**removed.model_dump(mode="json", exclude={"partitions"}), "records_max": removed.records_max}
+    return removed.model_dump(mode="json", exclude={"partitions"})
 
 
 async def undelete(client: Client, request: TopicRequest) -> Json:

@@ -11,11 +11,13 @@ from automq_broker.admin.utilisation import UtilisationMeter
 from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.console.activity import RateHistory, StatusHistory
 from automq_broker.console.values import ROW_COST, Json
+from automq_broker.contract.offset_gaps import distance
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.decision_log import DecisionLog
 from automq_broker.engine.engine import Engine
 from automq_broker.kernel.errors import NotMine
 from automq_broker.kernel.steps import Steps
+from automq_broker.metadata import offset_gaps
 from automq_broker.wire.apis.k20011_describe_activity import DescribeActivityRequest
 
 
@@ -86,7 +88,8 @@ class Reporter:
                 sums[1] += self.engine.uploader.waiting_bytes_of(each.stream_id)
                 sums[2] += each.bytes_in
                 sums[3] += each.bytes_out
-                sums[4] += each.log.high_watermark - each.log.start_offset
+                gaps = offset_gaps.of_stream(state, stream_id) if each.log.gap else ()
+                sums[4] += distance(gaps, each.log.start_offset, each.log.high_watermark)
         return {"rows": list(found.items())}
 
     async def _dry_run(self, balancer: Balancer) -> Json | None:

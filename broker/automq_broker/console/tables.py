@@ -5,8 +5,10 @@ import time
 from automq_broker.console import groups, topics
 from automq_broker.console.kafka.client import Client, leaders
 from automq_broker.console.kafka.offsets import EARLIEST, LATEST, list_offsets
+from automq_broker.console.offset_gaps import gaps_of
 from automq_broker.console.values import Json, TopicRequest
 from automq_broker.contract import tables
+from automq_broker.contract.offset_gaps import may_have_gap
 from automq_broker.kafka_client.connection import checked
 from automq_broker.kernel.errors import ClientFault, Retry
 from automq_broker.wire.apis import k09_offset_fetch as k09
@@ -32,7 +34,11 @@ async def of_topic(client: Client, request: TopicRequest) -> Json:
     starts = await list_offsets(client, served, EARLIEST)
     ends = await list_offsets(client, {each: served[each] for each in starts}, LATEST, is_stable=True)
     offsets = {index: row.committed_offset for index, row in published.items()}
-    lags = [tables.PartitionOffsets(starts[each], end, offsets.get(each.partition)).lag for each, end in ends.items()]
+    gaps = await gaps_of(client, (each.topic for each, end in ends.items() if may_have_gap(starts[each], end)))
+    lags = [
+        tables.PartitionOffsets(starts[each], end, offsets.get(each.partition), gaps.get(each, ())).lag
+        for each, end in ends.items()
+    ]
     lag = sum(lags) if len(lags) == len(indexes) else None
     report = tables.Report.from_metadata(published[0].metadata) if 0 in published else None
     status = tables.table_status(request.topic, configs, report, lag, int(time.time() * 1000))

@@ -427,6 +427,13 @@ GROUP_MEMBERS = _gauge("automq_group_members", "Members of the groups that this 
 GROUP_OFFSET = _gauge(
     "automq_group_committed_offset", "Offset committed by a consumer group.", "group", "topic", "partition"
 )
+GROUP_ADJUSTED_OFFSET = _gauge(
+    "automq_group_adjusted_offset",
+    "The committed offset plus the offset gaps after it, if there are any. Use it instead to compute the lag.",
+    "group",
+    "topic",
+    "partition",
+)
 GROUP_LAG = _gauge(
     "automq_group_lag_records",
     "Records between the committed offset and the high watermark, if the coordinator also leads the "

@@ -41,6 +41,7 @@ class RemovedRecords(Answer):
 
     topic: str
     partitions: tuple[RemovedOffsets, ...] = ()
+    records_max: int = Field(default=0, description="Transaction markers and compacted records count too.")
     size_bytes: int = Field(default=0, description="An estimate.")
     removed_ms: int | None = Field(default=None, description="When the first of the records were removed.")
     deadline_ms: int | None = Field(default=None, description="When the first of them are deleted for good.")
@@ -50,11 +51,6 @@ class RemovedRecords(Answer):
     compacted_from_ms: int | None = Field(
         default=None, description="When compaction begins, if the topic has recently become compacted."
     )
-
-    @property
-    def records_max(self) -> int:
-        """The number of offsets, of which transaction markers and compaction may have taken some."""
-        return sum(each.end_offset - each.start_offset for each in self.partitions)
 
 
 def entries(removed: RemovedRecords) -> Iterator[tuple[str, str]]:

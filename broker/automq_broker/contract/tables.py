@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from automq_broker.contract.metrics import Kind, Metric
+from automq_broker.contract.offset_gaps import Gaps, distance
 from automq_broker.contract.table_partitioning import DEFAULT_PARTITION_BY, PartitionTerm, parse_partition_by
 
 CONFIG_PREFIX: Final = "automq.table.topic."
@@ -309,11 +310,12 @@ class PartitionOffsets(NamedTuple):
     start: int
     end: int
     published: int | None
+    gaps: Gaps = ()
 
     @property
     def lag(self) -> int:
         """The number of offsets that the table has yet to commit."""
-        return max(0, self.end - max(self.start, self.published or 0))
+        return max(0, distance(self.gaps, max(self.start, self.published or 0), self.end))
 
 
 class TableStatus(BaseModel):

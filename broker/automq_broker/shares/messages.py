@@ -6,6 +6,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from automq_broker.contract.offset_gaps import Gaps, distance
 from automq_broker.wire.codes import ErrorCode
 
 NO_OFFSET: Final = -1
@@ -63,9 +64,10 @@ class ShareState(NamedTuple):
     state_epoch: int = 0
     snapshot_epoch: int = 0
 
-    def lag(self, end_offset: int) -> int:
-        """Return the number of unfinished offsets below the log end (KIP-1226)."""
-        return max(0, end_offset - self.start_offset - self.finished)
+    def lag(self, end_offset: int, gaps: Gaps = ()) -> int:
+        """Return the number of unfinished offsets below the log end (KIP-1226), without the partition's gaps."""
+        reached = max([self.start_offset, *(batch.end for batch in self.batches)])  # a gap below it is finished
+        return max(0, reached - self.start_offset - self.finished + distance(gaps, reached, end_offset))
 
     def below(self, end_offset: int) -> "ShareState":
         """Return the state without `end_offset` and later offsets."""

@@ -265,15 +265,18 @@ groups:
           sum by (group, topic) (clamp_min(
           max by (topic, partition) (automq_partition_end_offset{job="NAMESPACE/NAME"})
           - on (topic, partition) group_right ()
-          max by (group, topic, partition) (automq_group_committed_offset{job="NAMESPACE/NAME"}), 0)) > 10000
+          max by (group, topic, partition) (automq_group_adjusted_offset{job="NAMESPACE/NAME"}
+          or automq_group_committed_offset{job="NAMESPACE/NAME"}), 0)) > 10000
           and sum by (group, topic) (clamp_min(
           max by (topic, partition) (automq_partition_end_offset{job="NAMESPACE/NAME"})
           - on (topic, partition) group_right ()
-          max by (group, topic, partition) (automq_group_committed_offset{job="NAMESPACE/NAME"}), 0))
+          max by (group, topic, partition) (automq_group_adjusted_offset{job="NAMESPACE/NAME"}
+          or automq_group_committed_offset{job="NAMESPACE/NAME"}), 0))
           > 1.2 * sum by (group, topic) (clamp_min(
           max by (topic, partition) (automq_partition_end_offset{job="NAMESPACE/NAME"} offset 15m)
           - on (topic, partition) group_right ()
-          max by (group, topic, partition) (automq_group_committed_offset{job="NAMESPACE/NAME"} offset 15m), 0))
+          max by (group, topic, partition) (automq_group_adjusted_offset{job="NAMESPACE/NAME"} offset 15m
+          or automq_group_committed_offset{job="NAMESPACE/NAME"} offset 15m), 0))
         for: 15m
         labels: {severity: warning}
         annotations:

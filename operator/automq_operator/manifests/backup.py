@@ -79,6 +79,7 @@ def restore_job(cluster: Cluster, restore: Restore) -> Manifest:
     point = [] if restore.point is None else [f"--point={restore.point}"]
     arguments = ["restore", *buckets, *point, *(f"--topics={each}" for each in restore.topics)]
     arguments += ["--accept-loss"] if restore.accept_loss else []
+    arguments += ["--no-gap"] if restore.no_gap else []
     pod = _pod(cluster, names.RESTORE, restore.template, arguments, files)
     metadata = cluster.metadata(names.job(cluster.name, names.RESTORE), _job_labels(cluster, names.RESTORE))
     return {

@@ -109,6 +109,8 @@ class Restore(Part):
     """The names of the topics to restore. If empty, all are restored."""
     accept_loss: bool = False
     """Whether to leave out the records of damaged objects."""
+    no_gap: bool = False
+    """For a clone: whether new records get the offsets that follow the point's."""
     release: Annotated[
         list[Literal["retention", "links", "tables"]],
         Field(max_length=3, json_schema_extra={"x-kubernetes-list-type": "set"}),

@@ -53,6 +53,8 @@ class PartitionHistory:
     """Whether a transaction in a deleted topic of the same name may end here too, as it does in Kafka."""
     is_deleted: bool = False
     read_end: int = 0
+    lost: list[range] = field(default_factory=list)
+    """For each accepted loss of a WAL that leaves a gap, the lost offsets that clients had seen."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,9 +87,12 @@ class History:
         sent.sent += 1
         self.of(sent.key).sent[sent.crc] = sent
 
-    def lose_tail(self, key: Key, end: int) -> None:
+    def lose_tail(self, key: Key, end: int, *, has_gap: bool) -> None:
         """Forget the batches from this offset on, because the loss of the only WAL that had them was accepted."""
         history = self.of(key)
+        seen_end = max(history.acked_end, history.high_watermark)
+        if has_gap:
+            history.lost.append(range(end, seen_end))
         for offset in [each for each in history.at if each >= end]:
             history.where.pop(history.at.pop(offset), None)
         history.acked_end, history.high_watermark = min(history.acked_end, end), min(history.high_watermark, end)
@@ -131,7 +136,10 @@ class History:
                 raise Violation(f"I3: {_name(key)}: a batch from {header.base_offset} follows offset {offset}")
             if header.last_offset >= high_watermark:
                 raise Violation(f"I4: {_name(key)}: read {header.last_offset} above the mark {high_watermark}")
-            if not (header.is_control and history.may_have_markers and header.base_offset not in history.at):
+            is_gap = history.lost and not header.records_count
+            if not is_gap and not (
+                header.is_control and history.may_have_markers and header.base_offset not in history.at
+            ):
                 self._place(key, history, header.base_offset, header.crc)
             is_first = False
             offset = header.last_offset + 1
@@ -164,6 +172,8 @@ class History:
         return Bounds(history.acked_end, history.high_watermark, history.start_offset)
 
     def _place(self, key: Key, history: PartitionHistory, base_offset: int, crc: int) -> None:
+        if any(base_offset in each for each in history.lost):
+            raise Violation(f"G1: {_name(key)}: offset {base_offset} had a record before a WAL was lost")
         known = history.at.setdefault(base_offset, crc)
         if known != crc:
             raise Violation(f"I2: {_name(key)}: two batches at offset {base_offset}")

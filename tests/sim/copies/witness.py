@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from automq_broker.engine.copies.store import Copy, CopyId
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.ids import NodeId, StreamId
+from automq_broker.metadata import features
 from automq_broker.metadata.durability import Policy
 from automq_broker.metadata.keyspaces import PAIRINGS, TAKEN_STREAMS, Pairing
 from automq_broker.metadata.records import Record, StreamClosed, VolumeGivenUp
@@ -233,7 +234,10 @@ class Witness:
         """Check which records a volume takes with it, and remove them from the clients' history."""
         promise, history = self.promises.get(node_id), self._world.checker.history
         for stream in self._world.truth.state.open_streams_of(NodeId(node_id)):
+            key, state = (stream.topic_id, stream.partition), self._world.truth.state
+            has_gap = features.has_undo(state) and not state.stored_topics[stream.topic_id].is_internal
             if (seen := self.seen_end(stream.stream_id)) <= stream.committed_end:
+                history.of(key).lost += [range(0)] * has_gap
                 continue
             if promise is not None and promise.holds and stream.stream_id in promise.epochs:
                 self._fail(
@@ -245,7 +249,7 @@ class Witness:
                 self.counts["tails lost below a floor"] += 1
             else:
                 self.counts["tails lost without a follower"] += 1
-            history.lose_tail((stream.topic_id, stream.partition), stream.committed_end)
+            history.lose_tail(key, stream.committed_end, has_gap=has_gap)
         self._processes = {epoch: each for epoch, each in self._processes.items() if each.node_id != node_id}
         self._closed = [each for each in self._closed if each[0].node_id != node_id]
 

@@ -177,7 +177,7 @@ def test_accepting_wal_loss_returns_the_offsets_after_which_records_are_lost(
     status, answer = caller.post("/v1/accept-wal-loss", question)
     partitions = [world.state.streams[each].partition for each in streams]
     expected = [
-        {"topic": "orders", "partition": partition, "committed_end": end}
+        {"topic": "orders", "partition": partition, "committed_end": end, "continues_at": None}
         for partition, end in zip(partitions, (0, 7), strict=True)
     ]
     assert (status, answer["lost"], answer["total"]) == (200, expected, 2)

@@ -19,6 +19,7 @@ from automq_broker.contract.histogram import SECONDS, Histogram
 from automq_broker.contract.metrics import METRICS, Kind, Metric, Sample, Total
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.steps import Steps
+from automq_broker.metadata.state import State
 from automq_broker.network.config import ConnectionRow
 from automq_broker.ports import BucketDenied, BucketUnavailable, NotFound, PartialDeleteDenied
 from fakes.protocol.network_client import HandClock
@@ -196,7 +197,9 @@ def test_transaction_metrics_show_states_and_consumer_wait_time() -> None:
 
 def test_lag_is_the_distance_to_the_end_and_never_negative() -> None:
     ends = {0: 7, 1: 5}
-    lines = _text(list(broker_samples.group_samples(_Groups(3), lambda topic, partition: ends.get(partition))))
+    lines = _text(
+        list(broker_samples.group_samples(_Groups(3), lambda topic, partition: ends.get(partition), State("c")))
+    )
     lag = "automq_group_lag_records[('group', 'g'), ('partition', '%d'), ('topic', 't')]"
     assert (lines[lag % 0], lines[lag % 1]) == (7, 0)
     assert lag % 2 not in lines
@@ -217,7 +220,7 @@ def test_partition_offsets_are_reported_by_their_leader_in_bounded_rows(monkeypa
 
 def test_rows_of_lag_are_bounded_and_the_rest_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broker_samples, "LAG_ROWS_MAX", 5)
-    lines = _text(list(broker_samples.group_samples(_Groups(8), lambda *_: 100)))
+    lines = _text(list(broker_samples.group_samples(_Groups(8), lambda *_: 100, State("c"))))
     assert lines["automq_group_lag_omitted[]"] == 3
     assert sum(name.startswith("automq_group_lag_records") for name in lines) == 5
 

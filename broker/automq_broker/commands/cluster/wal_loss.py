@@ -17,6 +17,7 @@ from automq_broker.commands.group import ahead
 from automq_broker.contract import admin
 from automq_broker.contract.admin import refusals
 from automq_broker.contract.durability import Durability
+from automq_broker.contract.offset_gaps import GAP_OFFSETS
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 
@@ -62,8 +63,8 @@ def accept_wal_loss(
     The cluster rejects the volumes permanently, and the brokers can start on new ones. Keep the volumes: `automq wal
     export` recovers their records into another topic.
 
-    With --bootstrap-server or --command-config, or for a running `automq up`, the command then lists the groups to
-    reset. Otherwise it prints the command that lists them.
+    New records skip the lost offsets. During an unfinished upgrade they reuse them, and the command lists the groups to
+    reset, or prints the command that does.
     """
     if (node is None) == (zone is None):
         raise click.UsageError("give either NODE or --zone")
@@ -223,7 +224,8 @@ def _report(
 ) -> None:
     """Print the lost offsets, the groups to reset and the next steps."""
     lost = [(answer.node_id, each) for answer in accepted for each in answer.lost]
-    limits = {(each.topic, each.partition): each.committed_end for _, each in lost if each.topic not in INTERNAL_TOPICS}
+    reusing = (each for _, each in lost if each.continues_at is None and each.topic not in INTERNAL_TOPICS)
+    limits = {(each.topic, each.partition): each.committed_end for each in reusing}
     unlisted = sum(each.total for each in accepted) - len(lost)
     if as_json:
         found = _groups(client, cluster, limits)
@@ -238,6 +240,8 @@ def _report(
     console().print(_losses(lost))
     if unlisted:
         echo(f"and {unlisted} more, which the search for groups leaves out")
+    if any(each.continues_at is not None for _, each in lost):
+        echo("", f"New records skip at least {GAP_OFFSETS} offsets, so consumers miss none of them.")
     if limits:
         found = _groups(client, cluster, limits)
         echo("", *(found.lines() if found else ()))

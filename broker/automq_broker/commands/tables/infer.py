@@ -15,9 +15,11 @@ from automq_broker.commands.common.kafka_client import (
     library,
     translating_errors,
 )
+from automq_broker.commands.common.offset_gaps import gaps_between
 from automq_broker.commands.common.output import printable_json
 from automq_broker.commands.common.partitions import offsets_at, partitions_of
 from automq_broker.commands.tables.options import FROM_VARIABLES
+from automq_broker.contract.offset_gaps import offset_before
 from automq_broker.contract.tables import JSON_SCHEMA, JSON_SCHEMA_BYTES_MAX, TRANSFORM, UPSERT, VALUE_TYPE
 from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.errors import Refused
@@ -107,9 +109,11 @@ def _sample(cluster: Cluster, topic: str, records: int) -> Iterator[bytes]:
     starts, ends = (offsets_at(cluster, admin, topic, partitions, where) for where in ("earliest", "latest"))
     left = {number for number in partitions if starts[number] < ends[number]}
     share, bytes_left = -(-records // max(len(left), 1)), dict.fromkeys(left, _SAMPLE_BYTES_MAX // max(len(left), 1))
+    gaps = gaps_between(cluster, admin, topic, ((starts[each], ends[each]) for each in left))
+    firsts = {each: max(starts[each], offset_before(gaps[each], ends[each], share)) for each in left}
     fixed = cluster.having(enable_partition_eof=True, enable_auto_commit=False, auto_offset_reset="earliest")
     with translating_errors(cluster), closing(kafka.Consumer(fixed.config(group_id="automq-tables-infer"))) as consumer:
-        consumer.assign([kafka.TopicPartition(topic, each, max(starts[each], ends[each] - share)) for each in left])
+        consumer.assign([kafka.TopicPartition(topic, each, first) for each, first in firsts.items()])
         while left:
             if (message := consumer.poll(TIMEOUT_S)) is None:
                 raise TimeoutError

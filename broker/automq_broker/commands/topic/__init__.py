@@ -16,6 +16,7 @@ from automq_broker.commands.common.kafka_client import (
     pairs,
     translating_errors,
 )
+from automq_broker.commands.common.offset_gaps import gaps_between
 from automq_broker.commands.common.output import echo, print_json, print_table
 from automq_broker.commands.common.partitions import leaders_in, metadata_of, offsets_at, partitions_of
 from automq_broker.commands.common.special_resources import NotOffered
@@ -26,6 +27,7 @@ from automq_broker.commands.topic.removed import amount_text, deadline_text, rem
 from automq_broker.contract import durability_report
 from automq_broker.contract.admin import TopicDurability
 from automq_broker.contract.durability import MIN_INSYNC_CONFIG, TOPIC_CONFIG
+from automq_broker.contract.offset_gaps import distance
 from automq_broker.contract.removed_resource import RemovedRecords
 from automq_broker.contract.terminal import shell_command
 from automq_broker.contract.trash import HOLD_CONFIG, PROTECTION_CONFIG
@@ -223,6 +225,7 @@ def _described(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
         low, high = _ends_of_served(cluster, admin, name, partitions)
     found = _configs(cluster, admin, name)
     durability = durability_of(cluster, admin, name, _values(found), partitions.values())
+    gaps = gaps_between(cluster, admin, name, ((low[each], high[each]) for each in low))
     return {
         "topic": name,
         "replication_factor": max((len(each.replicas) for each in metadata.partitions.values()), default=1),
@@ -236,7 +239,7 @@ def _described(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
                 "leader": leader if leader >= 0 else None,
                 "start_offset": low.get(number),
                 "end_offset": high.get(number),
-                "records_max": high[number] - low[number] if number in low else None,
+                "records_max": distance(gaps[number], low[number], high[number]) if number in low else None,
             }
             for number, leader in partitions.items()
         ],

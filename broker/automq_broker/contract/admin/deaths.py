@@ -67,12 +67,15 @@ class LostBehind(Answer):
     topic: str
     partition: int
     committed_end: int
+    continues_at: int | None = Field(
+        default=None, description="The offset of the next record. Null if new records reuse the lost offsets."
+    )
 
 
 class WalLossAccepted(Answer):
     """The response that lists the partitions affected by giving up a dead broker's WAL.
 
-    Partitions continue at their committed end offsets, and the broker can use a new volume.
+    The partitions serve again, and the broker can use a new volume.
     """
 
     node_id: int

@@ -59,7 +59,9 @@ _LEVELS = {"debug": "DEBUG", "info": "INFO", "warning": "WARN", "error": "ERROR"
 _RESOURCE_COST = 6
 _ENTRY_COST = 20
 _HOLD_ROW = trash_resource.read_only_row(
-    HOLD_CONFIG, "true", "Retention and compaction are paused since a restore or an undo. `automq topic release` ends that."
+    HOLD_CONFIG,
+    "true",
+    "Retention and compaction are paused since a restore or an undo. `automq topic release` ends that.",
 )
 _CLUSTER_HOLD_ROW = trash_resource.read_only_row(
     CLUSTER_HOLD_ENTRY,

@@ -9,13 +9,14 @@ from typing import Final
 from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.contract import removed_resource
 from automq_broker.contract.config_rows import ConfigRow
+from automq_broker.contract.offset_gaps import distance
 from automq_broker.contract.removed_resource import PREFIX, PURGE, UNDELETE, RemovedOffsets, RemovedRecords
 from automq_broker.handlers.authorization import Operation, check_topic, topic_named
 from automq_broker.handlers.configs.trash_resource import only_entry, read_only_row, require
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps, mapped
-from automq_broker.metadata import features, hidden
+from automq_broker.metadata import features, hidden, offset_gaps
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.wire.apis.k44_incremental_alter_configs import IncrementalAlterConfigsRequest
 from automq_broker.wire.codes import ErrorCode
@@ -91,7 +92,7 @@ def _topics(context: RequestContext) -> Steps[list[ConfigRow]]:
 
 def _described(topic: TopicRow, since_ms: int, context: RequestContext) -> Steps[RemovedRecords]:
     engine = context.services.engine
-    partitions, size_bytes, removed_ms, deadlines_ms = [], 0, [], []
+    partitions, records_max, size_bytes, removed_ms, deadlines_ms = [], 0, 0, [], []
     for row in topic.partitions:
         yield _PARTITION_COST
         if (stream := engine.metadata.state.streams.get(row.stream_id)) is None:
@@ -101,6 +102,7 @@ def _described(topic: TopicRow, since_ms: int, context: RequestContext) -> Steps
         if undone := steps[len(kept) :]:
             start, end = kept[-1].offset if kept else stream.start_offset, undone[-1].offset
             partitions.append(RemovedOffsets(partition=row.index, start_offset=start, end_offset=end))
+            records_max += distance(offset_gaps.of_stream(engine.metadata.state, row.stream_id), start, end)
             size_bytes += stream.bytes_from(start) - stream.bytes_from(end)
             removed_ms.append(undone[0].since_ms)
             deadlines_ms.append(min(map(engine.hidden_records.deadline_ms, undone)))
@@ -108,6 +110,7 @@ def _described(topic: TopicRow, since_ms: int, context: RequestContext) -> Steps
     return RemovedRecords(
         topic=topic.name,
         partitions=tuple(partitions),
+        records_max=records_max,
         size_bytes=size_bytes,
         removed_ms=min(removed_ms, default=None),
         deadline_ms=min(deadlines_ms, default=None),

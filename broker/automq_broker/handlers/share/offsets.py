@@ -25,6 +25,7 @@ from automq_broker.handlers.find_coordinator import create_coordinators_topic
 from automq_broker.handlers.share.groups import authorized_shares, permitted_shares, view_of
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import mapped
+from automq_broker.metadata import offset_gaps
 from automq_broker.metadata.internal_topics import SHARE_STATE_TOPIC
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.shares.messages import NO_OFFSET, Action, ShareState, StateCall, States, TopicIdPartition
@@ -95,7 +96,8 @@ def _described_topic(
             key = TopicIdPartition(topic.topic_id, row.partition_index)
             if (state := states.get(key)) is not None and state.start_offset != NO_OFFSET:
                 row.start_offset, row.leader_epoch = state.start_offset, max(state.leader_epoch, 0)
-                row.lag = state.lag(ends[key]) if key in ends else -1
+                gaps = offset_gaps.of_partition(context.services.metadata.state, name, row.partition_index)
+                row.lag = state.lag(ends[key], gaps) if key in ends else -1
     return answer
 
 

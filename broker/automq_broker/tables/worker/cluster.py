@@ -18,6 +18,7 @@ from confluent_kafka import (
 )
 from confluent_kafka.admin import AdminClient, ConfigResource, OffsetSpec
 
+from automq_broker.contract import offset_gaps
 from automq_broker.contract.tables import CONFIG_PREFIX, GAPS_PREFIX, GROUP, Report
 from automq_broker.tables.errors import UnavailableError
 
@@ -133,6 +134,17 @@ class Cluster:
             if _code(future.exception(2 * TIMEOUT_S)) in _UNKNOWN_RESOURCE:
                 return {}
             return {int(number): int(entry.value) for number, entry in future.result().items()}
+
+    def skipped(self, topic: str, starts: Offsets, ends: Offsets) -> dict[int, offset_gaps.Gaps]:
+        """Return the offset gaps by partition, if one may lie between these offsets. The last release names none."""
+        if not any(offset_gaps.may_have_gap(starts.get(number, 0), end) for number, end in ends.items()):
+            return {}
+        resource = ConfigResource(ConfigResource.Type.TOPIC, offset_gaps.PREFIX + topic)
+        with self._failing_as(f"ask which offsets {topic} has skipped"):
+            future = self._admin.describe_configs([resource], request_timeout=TIMEOUT_S)[resource]
+            if _code(future.exception(2 * TIMEOUT_S)) in (*_UNKNOWN_RESOURCE, KafkaError.UNKNOWN_TOPIC_OR_PART):
+                return {}
+            return {int(number): offset_gaps.decode(entry.value) for number, entry in future.result().items()}
 
     def _offsets(self, topic: str, partitions: Collection[int], spec: Any, level: Any) -> Offsets:
         wanted = {TopicPartition(topic, number): spec for number in partitions}

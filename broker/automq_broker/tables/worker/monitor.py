@@ -43,6 +43,7 @@ class Monitor:
         try:
             starts = await asyncio.to_thread(cluster.start_offsets, topic.name, topic.leaders)
             ends = await asyncio.to_thread(cluster.end_offsets, topic.name, topic.leaders, stable=True)
+            table.gaps = await asyncio.to_thread(cluster.skipped, topic.name, table.offsets, ends)
         except UnavailableError as error:
             self._failing_since = self._failing_since or time.monotonic()
             table.outage = str(error) if time.monotonic() - self._failing_since >= _OUTAGE_S else ""

@@ -32,5 +32,6 @@ def _lag(cluster: Cluster, topic: Topic, published: Offsets) -> int | None:
     with contextlib.suppress(UnavailableError):
         starts = cluster.start_offsets(topic.name, topic.leaders)
         ends = cluster.end_offsets(topic.name, topic.leaders, stable=True)
-        return sum(PartitionOffsets(starts[n], ends[n], published.get(n)).lag for n in topic.leaders)
+        gaps = cluster.skipped(topic.name, published, ends)
+        return sum(PartitionOffsets(starts[n], ends[n], published.get(n), gaps.get(n, ())).lag for n in topic.leaders)
     return None

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
+from automq_broker.contract.offset_gaps import Gaps
 from automq_broker.contract.restore import RELEASE_COMMAND
 from automq_broker.contract.tables import (
     ANY_NAMESPACE,
@@ -59,6 +60,7 @@ class Table:
     published: Published = field(default_factory=lambda: Published({}, None))
     starts: Offsets = field(default_factory=dict)
     ends: Offsets = field(default_factory=dict)
+    gaps: dict[int, Gaps] = field(default_factory=dict)
     outage: str = ""
     """Why the brokers have not listed the topic's offsets for some time."""
 
@@ -105,7 +107,10 @@ class Table:
         if not self.ends:
             return None
         offsets = self.offsets
-        return sum(PartitionOffsets(self.starts[n], end, offsets.get(n)).lag for n, end in self.ends.items())
+        return sum(
+            PartitionOffsets(self.starts[n], end, offsets.get(n), self.gaps.get(n, ())).lag
+            for n, end in self.ends.items()
+        )
 
     def report(self, now_ms: int) -> Report:
         """Return the table's current report."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, Protocol
 
 from automq_broker.concurrency.backoff import Backoff
+from automq_broker.contract.offset_gaps import distance
 from automq_broker.contract.tables import ERASURE_CHECKS, State
 from automq_broker.contract.terminal import shell_command
 from automq_broker.tables import CaughtUp, TableVersion
@@ -216,13 +217,14 @@ class TableTask:
         ends = self._uses.cluster.end_offsets(topic, partitions, stable=False)
         # Every commit names all partitions, so one that is missing was added later and began at 0.
         offsets = {number: position.get(number, 0) for number in partitions}
+        gaps = self._uses.cluster.skipped(topic, offsets, ends)
         for number, offset in offsets.items():
             if offset < starts[number]:
                 raise HaltedError(
                     f"offsets {offset} to {starts[number] - 1} of partition {number} were deleted before they reached "
                     f"the table; run `{shell_command('automq tables reset', topic)}` to continue without them"
                 )
-            if offset > ends[number]:
+            if distance(gaps.get(number, ()), ends[number], offset) > 0:
                 raise HaltedError(
                     f"the table is at offset {offset} of partition {number}, which ends at {ends[number]}; run "
                     f"`{shell_command('automq tables reset', topic)}` to continue at the end"

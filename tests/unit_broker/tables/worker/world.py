@@ -88,6 +88,9 @@ class World:
     def start_offsets(self, topic, partitions):
         return {number: self.starts.get(number, 0) for number in partitions}
 
+    def skipped(self, topic, starts, ends):
+        return {}
+
     def end_offsets(self, topic, partitions, *, stable):
         return {number: len(self.logs[number]) for number in partitions}
 

@@ -273,10 +273,10 @@ def test_failed_restore_is_retried_but_a_damaged_one_waits_for_accept_loss_and_t
     assert world.condition("Ready")["reason"] == "RestoreFailing"
     assert world.status["restore"]["message"] == "exit code 3: Error: orders-0 offsets 1..9"
 
-    world.change(restore={"source": S3, "acceptLoss": True})
+    world.change(restore={"source": S3, "acceptLoss": True, "noGap": True})
     world.run(world.operator(), 3)
     (job,) = world.api.of("Job")
-    assert "--accept-loss" in job["spec"]["template"]["spec"]["containers"][0]["args"]
+    assert {"--accept-loss", "--no-gap"} <= set(job["spec"]["template"]["spec"]["containers"][0]["args"])
     jobs.fail_attempt(world, job, EXIT_RESTORED_WITH_LOSS, "Error: restored without orders-0 offsets 1..9")
     complete_restore(world)
     assert (world.status["restore"]["phase"], world.api.of("Job")) == ("Complete", [])
