@@ -2469,6 +2469,10 @@ spec:
                     type: boolean
                     description: Whether to leave out the records of damaged objects.
                     default: false
+                  noGap:
+                    type: boolean
+                    description: 'For a clone: whether new records get the offsets that follow the point''s.'
+                    default: false
                   release:
                     type: array
                     maxItems: 3
@@ -5771,6 +5775,10 @@ spec:
                   acceptLoss:
                     type: boolean
                     description: Whether to leave out the records of damaged objects.
+                    default: false
+                  noGap:
+                    type: boolean
+                    description: 'For a clone: whether new records get the offsets that follow the point''s.'
                     default: false
                   release:
                     type: array

@@ -2471,6 +2471,10 @@ spec:
                     type: boolean
                     description: Whether to leave out the records of damaged objects.
                     default: false
+                  noGap:
+                    type: boolean
+                    description: 'For a clone: whether new records get the offsets that follow the point''s.'
+                    default: false
                   release:
                     type: array
                     maxItems: 3
@@ -5773,6 +5777,10 @@ spec:
                   acceptLoss:
                     type: boolean
                     description: Whether to leave out the records of damaged objects.
+                    default: false
+                  noGap:
+                    type: boolean
+                    description: 'For a clone: whether new records get the offsets that follow the point''s.'
                     default: false
                   release:
                     type: array
