@@ -278,7 +278,7 @@ def test_records_that_arrive_meanwhile_are_reported_and_an_earlier_hold_stays(ne
     assert (result.exit_code, "Up to 1 other record arrived" in result.stdout) == (3, True)
     ended = topic.shell("topic", "rewind", "busy", "--to", TIME, "--yes")
     assert (ended.code, topic.values(), topic.is_held) == (0, {b"k": b"good"}, True)
-    assert automq(*command_after("To end the hold: ", ended.out), "--yes").code == 0
+    assert automq(*command_after("pauses compaction until: ", ended.out), "--yes").code == 0
     assert not topic.is_held
 
 

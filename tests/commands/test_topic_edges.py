@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 from automq_broker.commands import topic
+from automq_broker.commands.common import partitions
 from automq_broker.commands.common.kafka_client import Cluster
 from automq_broker.kernel.errors import Refused
 
@@ -22,7 +23,9 @@ def described(monkeypatch: pytest.MonkeyPatch, leaders_later: dict[int, int]) ->
         rows = {number: SimpleNamespace(leader=leader, replicas=[leader]) for number, leader in next(looks).items()}
         return SimpleNamespace(partitions=rows)
 
-    monkeypatch.setattr(topic, "_metadata_of", metadata_of)
+    monkeypatch.setattr(topic, "metadata_of", metadata_of)
+    monkeypatch.setattr(partitions, "metadata_of", metadata_of)
+    monkeypatch.setattr(topic, "_removed", lambda *_: None)
     monkeypatch.setattr(topic, "durability_of", lambda *_: None)
     monkeypatch.setattr(topic, "offsets_at", offsets_at)
     monkeypatch.setattr(topic, "_configs", lambda *_: {})

@@ -4,6 +4,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from automq_broker.contract.offset_gaps import GAP_OFFSETS
 from clients.confluent import read_partition
 from commands.world import Ended, Shell, automq, produce, started
 from confluent_kafka import OFFSET_INVALID, Consumer, Producer, TopicPartition
@@ -80,4 +81,5 @@ def test_a_topic_that_lost_its_records_to_retention_is_imported_beside_it_and_in
         _succeeds(automq(*command, "--bucket", tmp_path / "staging-bucket"))
         assert _committed(staging, "orders") == {0: "a", 1: "b"}
         _in_transaction(staging, "afterwards").commit_transaction(_PATIENCE_S)
-        assert _committed(staging, "orders") == {0: "a", 1: "b", 4: "afterwards"}
+        *old, (offset, value) = _committed(staging, "orders").items()
+        assert (old, value, offset > GAP_OFFSETS) == ([(0, "a"), (1, "b")], "afterwards", True)

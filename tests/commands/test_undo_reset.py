@@ -118,3 +118,20 @@ def test_the_printed_command_rewinds_exactly_the_missed_partitions_after_the_und
         ]
     assert committed(shell, "slow") == [46, 20]
     assert shell("group", "reset-offsets", "slow", "--topic", "orders", "--offsets", "0:1").code == 2
+
+
+def test_an_undo_names_what_it_leaves(broker):
+    shell = Shell(broker.bootstrap)
+    for partition in (0, 1):
+        produce(broker, "left", ["x"] * 9, partition)
+    for offset in (1, 8, 5):
+        commit(broker, "twice", "left", offset)
+    *_, line = shell("group", "undo-reset", "twice").out.splitlines()
+    assert automq(*shlex.split(line.partition("To undo all: automq ")[2])).code == 0
+    assert committed(shell, "twice") == [1]
+
+    assert shell("group", "delete", "twice", "--yes").code == 0
+    commit(broker, "twice", "left", 9, 9)
+    *_, line = shell("group", "undo-reset", "twice").out.splitlines()
+    assert automq(*shlex.split(line)[1:]).code == 0
+    assert committed(shell, "twice") == [1, 0]

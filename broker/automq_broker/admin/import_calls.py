@@ -111,6 +111,7 @@ class ImportCalls:
             topic_id=request.topic_id,
             epochs=tuple(chain.from_iterable(request.epochs)),
             starts=tuple(chain.from_iterable(request.starts)),
+            gaps=tuple(chain.from_iterable(request.gaps)),
             objects=tuple(map(_row, request.objects)),
             now_ms=self.clock.now_ms(),
         )

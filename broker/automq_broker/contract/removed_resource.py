@@ -24,7 +24,7 @@ PURGE: Final = "purge"
 _SUMMARY: Final = "summary"
 
 CLIENT_ADVICE: Final = (
-    "No group was moved. Share groups and standbys do not get these records again; copy the topic to a standby anew."
+    "No group was moved. Share groups do not get these records again, and a standby only with `automq link recopy`."
 )
 
 
@@ -48,6 +48,7 @@ class RemovedRecords(Answer):
     former_configs: dict[str, str] = Field(
         default={}, description="The values before a recent change that still makes retention remove more."
     )
+    is_inherited: bool = Field(default=False, description="Whether the topic has those configs from the defaults.")
     compacted_from_ms: int | None = Field(
         default=None, description="When compaction begins, if the topic has recently become compacted."
     )

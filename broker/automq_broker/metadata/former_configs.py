@@ -13,7 +13,7 @@ from typing import Final
 from automq_broker.metadata import json_rows
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.keyspaces import RETENTION_DEFAULTS
-from automq_broker.metadata.rows import FORMER_CONFIGS_CONFIG, TopicRow
+from automq_broker.metadata.rows import FORMER_CONFIGS_CONFIG, NodeStatus, TopicRow
 from automq_broker.metadata.state_tables import StateTables
 
 NAMES: Final = ("cleanup.policy", "retention.ms", "retention.bytes")
@@ -87,6 +87,13 @@ def replaced_defaults(state: StateTables, node_id: int, defaults: Former) -> lis
     texts = dict.fromkeys(filter(None, map(RETENTION_DEFAULTS.read(state).get, (str(node_id), _CLUSTER))))
     stored = (json_rows.decode(dict[str, str], text) for text in texts)
     return [replace(defaults, values=values) for values in stored if values != defaults.values]
+
+
+def applied_defaults(state: StateTables) -> list[Mapping[str, str]]:
+    """Return the different defaults of the brokers that have not stopped."""
+    running = (str(node.node_id) for node in state.nodes.values() if node.status is not NodeStatus.STOPPED)
+    texts = dict.fromkeys(filter(None, map(RETENTION_DEFAULTS.read(state).get, running)))
+    return [json_rows.decode(dict[str, str], text) for text in texts]
 
 
 def stored_defaults(state: StateTables) -> tuple[Former, ...]:

@@ -6,6 +6,7 @@ The importer (`offline.topic_import`) copies the objects itself, so brokers need
    postpones its deadline and leases further ids. The leases belong to no broker, so they outlive restarts.
 2. AddToImport gives each partition its leader epochs and its start offset, and then its ranges, in order. So the
    committed ends say where a later run continues.
+   The source's offset gaps come last, and a new one if the topic keeps its name, by which consumers store offsets.
 3. FinishImport restores the topic like a renamed one: on hold, at a higher leader epoch, and without its producers.
 
 An unfinished import cannot be restored. The trash purges it at its deadline. `control.imports` has the rules.
@@ -41,7 +42,7 @@ class BeginImport(Command[IdBlock]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AddToImport(Command[None]):
-    """Asks the controller to add either leader epochs and start offsets, or objects. A repeat succeeds.
+    """Asks the controller to add either leader epochs and start offsets, or objects, or gaps. A repeat succeeds.
 
     Raises ClientFault UNKNOWN_TOPIC_ID unless the import is unfinished, and NotMine if an object has a retired id or
     does not continue its streams.
@@ -53,6 +54,9 @@ class AddToImport(Command[None]):
     starts: tuple[int, ...] = ()
     """Two numbers for each stream without ranges: its id and its start offset."""
     objects: tuple[ObjectRow, ...] = ()
+    gaps: tuple[int, ...] = ()
+    """Three numbers for at most one offset gap of each stream: its id, and the gap's start and end. Gaps are added in
+    ascending order, after the objects. One that starts beyond the committed end starts there."""
     now_ms: int
 
 

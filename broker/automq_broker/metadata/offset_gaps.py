@@ -3,7 +3,7 @@
 1. A leader assigns at most UNCOMMITTED_OFFSETS_MAX offsets beyond `known_end` (`engine.produce.offset_limit`). That holds
    for a broker that is cut off too, so the metadata always bound the offsets that clients can have seen.
 2. The commit that gives up a WAL stores a gap for each of its streams, from the committed end to beyond that bound. A
-   restore and a rescue store gaps too.
+   restore, a rescue and an import store gaps too. A link's failover does not.
 3. The log still ends where the gap begins. So an idle partition shows no lag, and does not end in an empty batch, which
    some clients cannot pass. A fetch at an offset in the gap waits as at the log's end.
 4. Before the first batch that it accepts, the leader covers the gap with empty batches of its own leader epoch. So clients
@@ -19,7 +19,7 @@ from uuid import UUID
 
 from automq_broker.contract import offset_gaps
 from automq_broker.contract.offset_gaps import Gaps
-from automq_broker.metadata import features, links
+from automq_broker.metadata import links
 from automq_broker.metadata.keyspaces import OFFSET_GAPS
 from automq_broker.metadata.records import ConfigsChanged
 from automq_broker.metadata.rows import ResourceType
@@ -55,9 +55,7 @@ def first_limit(gap: range, committed_end: int) -> int:
 
 
 def after_wal_loss(state: StateTables, streams: Iterable[Stream]) -> tuple[ConfigsChanged, ...]:
-    """Return the records that store the gaps of streams whose WAL is lost. Brokers of the last release would ignore them."""
-    if not features.has_undo(state):
-        return ()
+    """Return the records that store the gaps of streams whose WAL is lost. Brokers of the last release ignore them."""
     size = offset_gaps.GAP_OFFSETS
     return added(state, {each.stream_id: (each.committed_end, known_end(state, each) + size) for each in streams})
 

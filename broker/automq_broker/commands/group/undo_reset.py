@@ -1,13 +1,17 @@
 """`automq group undo-reset`: gives a group the offsets that it had before a reset or a deletion."""
 
 from collections.abc import Sequence
+from itertools import takewhile
 from typing import Any
 
 import click
 
-from automq_broker.commands.common.kafka_client import Cluster, cluster_options
+from automq_broker.commands.common.kafka_client import Cluster, cluster_options, connection_options
 from automq_broker.commands.common.output import counted, echo, print_json, print_table, time_text
 from automq_broker.commands.common.times import TIME_HELP, past_ms
+from automq_broker.commands.group import views
+from automq_broker.commands.group.coordinator_client import CoordinatorClient
+from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.errors import Refused
 
 _Rows = Sequence[dict[str, Any]]
@@ -50,6 +54,11 @@ def command(cluster: Cluster, name: str, since: int | None, dry_run: bool, as_js
     if not as_json:
         _print_partitions(partitions)
         echo("Nothing was changed." if dry_run else "Done. Records that the group has written since are not undone.")
+        lines = _earlier_changes(name, changes)
+        if any(each["is_chosen"] and each["kind"] == "deletion" for each in changes):
+            lines += _without_former_offset(cluster, name, partitions)
+        for line in lines:
+            echo(line)
 
 
 def _why_nothing(changes: _Rows) -> str:
@@ -60,7 +69,39 @@ def _why_nothing(changes: _Rows) -> str:
         )
     if any(each["is_chosen"] for each in changes):
         return "these changes replaced no offset of a topic that you can see; restore a deleted topic first"
-    return "no reset is left to undo; to undo one of the listed changes and all later ones, give its time to --since"
+    return "the last change is not a reset. To undo a listed change and all later ones, give its time to --since"
+
+
+def _earlier_changes(name: str, changes: _Rows) -> list[str]:
+    """Name the changes before the chosen ones that no undo has followed. The newest change comes first."""
+    chosen = [place for place, each in enumerate(changes) if each["is_chosen"]]
+    earlier = takewhile(lambda each: each["kind"] != "undo", changes[max(chosen, default=len(changes)) + 1 :])
+    lines = []
+    if left := [each for each in earlier if each["kind"] != "commit"]:
+        undoing = shell_command(
+            "automq group undo-reset", name, options=["--since", time_text(left[-1]["time_ms"]), *connection_options()]
+        )
+        lines.append(f"{counted(len(left), 'earlier change')} still in effect. To undo all: {undoing}")
+    return lines
+
+
+def _without_former_offset(cluster: Cluster, name: str, undone: _Rows) -> list[str]:
+    """Name the partitions of the same topics that keep their offset. The group may have begun them at their end."""
+    try:
+        described = views.description(cluster.with_deadline(), CoordinatorClient(cluster), name)["partitions"]
+    except Refused:  # a dry run leaves a deleted group deleted
+        return []
+    known, lines = {(row["topic"], row["partition"]) for row in undone}, []
+    kept = [row for row in described if row["offset"] and (row["topic"], row["partition"]) not in known]
+    for topic in sorted({topic for topic, _ in known}):
+        if words := [word for row in kept if row["topic"] == topic for word in ("--partition", row["partition"])]:
+            options = ["--topic", topic, *words, "--to", "earliest", "--execute", *connection_options()]
+            lines += [
+                f"warning: no former offset is saved for {counted(len(words) // 2, 'partition')} of {topic}. If the group "
+                "began there at the end, it has skipped records. To read them from the start:",
+                "  " + shell_command("automq group reset-offsets", name, options=options),
+            ]
+    return lines
 
 
 def _print_partitions(rows: _Rows) -> None:

@@ -62,7 +62,9 @@ def description(cluster: Cluster, admin: CoordinatorClient, name: str) -> dict[s
     described = _describe_consumer_group(cluster, admin, name)
     if described is None:
         if (other := _other_group(cluster, admin, name)) is None:
-            raise Refused(f"no group {name!r}; `automq group list` shows the existing groups")
+            raise Refused(
+                f"no group {name!r}; `automq group list` shows the existing groups, and `undo-reset` restores one"
+            )
         return other
     with translating_errors(cluster):
         group = described.result()

@@ -118,7 +118,10 @@ def _print_next_steps(held: Sequence[RemovedRecords], *, dry_run: bool) -> None:
         f"Retention is still lower than before, so it {'would be' if dry_run else 'is'} on hold. Correct it where it "
         "was changed, which may be the cluster's default or an AutoMQTopic, and release the hold:"
     )
-    for plan in held[:_ROWS_MAX]:
+    inherited = {f"{key}={value}" for each in held if each.is_inherited for key, value in each.former_configs.items()}
+    if inherited:
+        echo(f"  (the topics inherit their retention, which was {', '.join(sorted(inherited))})")
+    for plan in [each for each in held if not each.is_inherited][:_ROWS_MAX]:
         former = [word for key, value in plan.former_configs.items() for word in ("--set", f"{key}={value}")]
         echo("  " + shell_command("automq topic configs", plan.topic, options=[*former, *connection_options()]))
     echo("  " + shell_command("automq topic release", *(each.topic for each in held), options=connection_options()))

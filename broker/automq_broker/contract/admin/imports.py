@@ -51,17 +51,21 @@ class ImportedObject(Question):
 
 
 class AddToImportRequest(Question):
-    """A request to add either leader epochs and start offsets, or objects, to an unfinished import."""
+    """A request to add leader epochs and start offsets, or objects, or gaps to an unfinished import."""
 
     topic_id: UUID
     epochs: tuple[tuple[_N, _Epoch, _N], ...] = Field(default=(), description="Stream id, epoch and first offset.")
     starts: tuple[tuple[_N, _N], ...] = Field(default=(), description="Stream id and start offset.")
     objects: tuple[ImportedObject, ...] = ()
+    gaps: tuple[tuple[_N, _N, _N], ...] = Field(
+        default=(), description="Stream id, and start and end of an offset gap."
+    )
 
     @model_validator(mode="after")
     def _check_size(self) -> Self:
-        if len(self.epochs) + len(self.starts) + sum(len(each.ranges) for each in self.objects) > ROWS_MAX:
-            raise ValueError(f"one request adds at most {ROWS_MAX} epochs, start offsets and ranges")
+        others = len(self.epochs) + len(self.starts) + sum(len(each.ranges) for each in self.objects)
+        if others + len(self.gaps) > ROWS_MAX or (others and self.gaps):
+            raise ValueError(f"one request adds at most {ROWS_MAX} epochs, start offsets and ranges, or as many gaps")
         return self
 
 

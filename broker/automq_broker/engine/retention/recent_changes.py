@@ -6,6 +6,7 @@ Such a change may be a mistake. For the trash's time, retention only hides what 
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial, reduce
@@ -25,13 +26,24 @@ _REPARTITION_SUFFIX: Final = "-repartition"
 _WITHOUT_CONFIGS: Final = TopicRow(topic_id=NO_UUID, name="", is_internal=False, created_ms=0, partitions=())
 
 
+def _size(limit: str) -> float:
+    return math.inf if int(limit) < 0 else int(limit)
+
+
+_LOOSENESS: Final[Mapping[str, Callable[[str], float]]] = {
+    "cleanup.policy": lambda policy: "delete" not in policy.split(","),
+    "retention.ms": _size,
+    "retention.bytes": _size,
+}
+
+
 class Tightening(NamedTuple):
     """A topic's limits before recent changes, and until when what only its present limits remove is kept."""
 
     former: Limits
     until_ms: int
     values: Mapping[str, str]
-    """The values before the first such change, of the configs that differ now."""
+    """The loosest former value of each config that is tighter now."""
 
 
 class RecentChanges:
@@ -67,14 +79,24 @@ class RecentChanges:
 
     def tightening(self, topic: TopicRow) -> Tightening | None:
         """Return what a topic's limits were, or None unless a recent change has tightened them."""
-        present, rows = self._limits(topic), sorted(self._former_rows(topic), key=itemgetter(0))
+        return self._compared(topic, topic)
+
+    def tightening_anywhere(self, topic: TopicRow) -> Tightening | None:
+        """As `tightening`, for any broker. During a rolling restart, the others may have other defaults."""
+        defaults = ({}, *former_configs.applied_defaults(self._metadata.state))
+        found = (self._compared(topic, replace(topic, configs={**each, **topic.configs})) for each in defaults)
+        return next(filter(None, found), None)
+
+    def _compared(self, topic: TopicRow, applied: TopicRow) -> Tightening | None:
+        present, rows = self._limits(applied), sorted(self._former_rows(topic), key=itemgetter(0))
         looser = [(changed_ms, row) for changed_ms, row in rows if present.loosened(self._limits(row)) != present]
         if not looser:
             return None
         former = reduce(Limits.loosened, (self._limits(row) for _, row in looser), present)
-        before, now = self._values(looser[0][1]), self._values(topic)
-        until_ms = looser[-1][0] + self.kept_ms(topic)
-        return Tightening(former, until_ms, {name: before[name] for name in before if before[name] != now[name]})
+        now, before = self._values(applied), [self._values(row) for _, row in reversed(looser)]
+        loosest = {name: max((each[name] for each in (now, *before)), key=_LOOSENESS[name]) for name in now}
+        values = {name: value for name, value in loosest.items() if value != now[name]}
+        return Tightening(former, looser[-1][0] + self.kept_ms(topic), values)
 
     def compacted_from_ms(self, topic: TopicRow) -> int | None:
         """Return from when the log cleaner works on a topic that has recently become compacted, or None for any other."""

@@ -106,7 +106,7 @@ def _described(topic: TopicRow, since_ms: int, context: RequestContext) -> Steps
             size_bytes += stream.bytes_from(start) - stream.bytes_from(end)
             removed_ms.append(undone[0].since_ms)
             deadlines_ms.append(min(map(engine.hidden_records.deadline_ms, undone)))
-    tightening = engine.recent_changes.tightening(topic)
+    tightening = engine.recent_changes.tightening_anywhere(topic)
     return RemovedRecords(
         topic=topic.name,
         partitions=tuple(partitions),
@@ -115,5 +115,6 @@ def _described(topic: TopicRow, since_ms: int, context: RequestContext) -> Steps
         removed_ms=min(removed_ms, default=None),
         deadline_ms=min(deadlines_ms, default=None),
         former_configs=dict(tightening.values) if tightening else {},
+        is_inherited=tightening is not None and topic.configs.keys().isdisjoint(tightening.values),
         compacted_from_ms=engine.recent_changes.compacted_from_ms(topic),
     )

@@ -98,8 +98,8 @@ async def _check(
             plan.warnings.append(problem(each.name, "KeysUnchecked", message))
     plan.warnings += health.stale_offset_warnings(context, link) + health.gap_warnings(context, link, batch)
     source = context.leaders.source_of(link)
-    if link.from_ms != EARLIEST and not plan.problems:
-        await _check_compacted_starts(context, source, batch, plan)
+    if not plan.problems:
+        await _check_starts(context, source, batch, plan, is_whole=link.from_ms == EARLIEST)
     await _check_groups(context, link, measured, {each.name for each in batch}, plan)
     rights = await _check_rights(source, batch, plan)
     if measured.source is not None and measured.source.is_msk and not request.producers_stopped:
@@ -133,17 +133,21 @@ def _copy_problem(linked: Linked, measured: Measurement) -> api.LinkProblem | No
     return None
 
 
-async def _check_compacted_starts(context: Context, source: Source, batch: Sequence[Linked], plan: _Plan) -> None:
-    """Refuse a compacted topic whose copy begins after the source's start, because it can lack live keys.
+async def _check_starts(
+    context: Context, source: Source, batch: Sequence[Linked], plan: _Plan, *, is_whole: bool
+) -> None:
+    """Refuse a copy that begins after the source's start, unless the link has a start time and the topic is not compacted.
 
-    The start time shortens a topic that becomes compacted only later. In release 0.2.0 it shortened every topic.
+    A whole copy lacks the records that the source has undeleted, or that a former start time left out.
+    The start time shortens a topic that becomes compacted
+    only later, and in release 0.2.0 every topic. Such a copy can lack live keys.
     """
     state = context.metadata.state
     # ORDER: the copy's starts first, because a whole copy follows the source's starts and is never ahead of them.
     starts = {
         key: head.start_offset
         for each in batch
-        if links.is_compacted(each.topic.configs.get("cleanup.policy"))
+        if is_whole or links.is_compacted(each.topic.configs.get("cleanup.policy"))
         for key in each.partitions
         if (head := state.stream_head(each.topic.partitions[key.partition].stream_id)) and head.start_offset
     }
@@ -154,7 +158,12 @@ async def _check_compacted_starts(context: Context, source: Source, batch: Seque
             message = f"the source answers {error_name(found[key].error)} for its start offset"
             problems[key.topic] = problem(key.topic, "Lagging", message)
         elif found[key].offset < start:
-            message = "it is compacted, and the start time left out keys: `automq link recopy` copies it whole"
+            why = (
+                "it lacks the source's oldest records"
+                if is_whole
+                else "it is compacted, and the start time left out keys"
+            )
+            message = f"{why}: `automq link recopy` copies it whole"
             problems[key.topic] = problem(key.topic, "Missing", message)
     plan.problems += problems.values()
 

@@ -6,7 +6,7 @@ from itertools import chain
 from typing import Final
 
 from automq_broker.kernel.errors import ClientFault, NotMine
-from automq_broker.metadata import features, imports
+from automq_broker.metadata import features, imports, offset_gaps
 from automq_broker.metadata.commands import IdBlock
 from automq_broker.metadata.control import objects, topics, trash
 from automq_broker.metadata.decision import Decision
@@ -84,6 +84,8 @@ def add(state: StateTables, command: AddToImport) -> Decision[None]:
         raise ClientFault(ErrorCode.UNKNOWN_TOPIC_ID, "The import was purged from the trash, or is already finished.")
     if command.objects and (command.epochs or command.starts):
         raise ClientFault(ErrorCode.INVALID_REQUEST, "Objects must be added after the epochs and start offsets.")
+    if command.gaps:
+        return Decision(_gaps(state, command), None)
     return Decision((*_epochs(state, command), *_starts(state, command), *_objects(state, command)), None)
 
 
@@ -133,6 +135,15 @@ def _starts(state: StateTables, command: AddToImport) -> Iterator[Record]:
     yield from (StartAdvanced(stream_id=key, start_offset=at, since_ms=command.now_ms) for key, at in starts.items())
     yield ObjectsForgotten(object_ids=array("q", [lease.first]))
     yield BlockRetired(first=lease.first)
+
+
+def _gaps(state: StateTables, command: AddToImport) -> tuple[Record, ...]:
+    wanted, numbers = {}, command.gaps
+    for stream_id, start, end in zip(numbers[::3], numbers[1::3], numbers[2::3], strict=True):
+        gap = min(start, _stream(state, command, stream_id).committed_end), end
+        if end > max(gap[0], offset_gaps.last(state, stream_id).stop):
+            wanted[stream_id] = gap
+    return offset_gaps.added(state, wanted)
 
 
 def _objects(state: StateTables, command: AddToImport) -> Iterator[Record]:

@@ -9,7 +9,7 @@ from typing import Final
 
 from automq_broker.kernel.errors import ClientFault, Fenced, NotMine, Refused, Retry
 from automq_broker.kernel.ids import BrokerEpoch, NodeId, Offset, StreamId
-from automq_broker.metadata import copies, durability, offset_gaps, replay, schemas_topic
+from automq_broker.metadata import copies, durability, features, offset_gaps, replay, schemas_topic
 from automq_broker.metadata.commands import (
     AcceptWalLoss,
     ConfirmWal,
@@ -140,7 +140,7 @@ def _first_after_rescue(state: StateTables, node: NodeRegistered) -> tuple[Recor
         return ()
     own = [each for _, each in sorted(state.streams.items()) if each.assigned == node.node_id and not each.is_open]
     if not node.wal_epoch_found:
-        return offset_gaps.after_wal_loss(state, own)
+        return offset_gaps.after_wal_loss(state, own)  # at any feature level, which the rescue may have lost
     return tuple(
         StreamOpened(
             stream_id=stream.stream_id,
@@ -156,7 +156,7 @@ def _first_after_rescue(state: StateTables, node: NodeRegistered) -> tuple[Recor
 def _given_up(state: StateTables, streams: list[Stream]) -> tuple[Record, ...]:
     """Return the records that close streams without their unuploaded tails, so that their next owners can open them."""
     closed = (StreamClosed(stream_id=each.stream_id) for each in streams)
-    gaps = offset_gaps.after_wal_loss(state, streams) if streams else ()
+    gaps = offset_gaps.after_wal_loss(state, streams) if streams and features.has_undo(state) else ()
     return (*producer_id_floors.raised(state, streams), *schemas_topic.wal_lost(state, streams), *gaps, *closed)
 
 

@@ -87,7 +87,7 @@ _COMMANDS: Final[tuple[tuple[int, type, str], ...]] = (
     (49, hidden.UndeleteRecords, "now_ms:q since_ms:q sets_hold:? topic_id:u"),
     (50, hidden.PurgeHidden, "now_ms:q topic_id:u"),
     (51, imports.BeginImport, "now_ms:q partitions:q replication_factor:q topic_id:u name:s origin:s configs:m"),
-    (52, imports.AddToImport, "now_ms:q topic_id:u epochs:i starts:i objects:O"),
+    (52, imports.AddToImport, "now_ms:q topic_id:u epochs:i starts:i objects:O gaps:i"),
     (53, trash.FinishImport, "now_ms:q topic_id:u new_topic_id:u name:s"),
 )  # fmt: skip
 """(kind, class, fields in byte order).

@@ -23,15 +23,14 @@ OFFSETS_MAX: Final = 10**12
 """The assumed limit for its records since the point. COST: a leader covers this many with 466 batches in one step."""
 
 
-def gap_size(origin: RestoreOrigin) -> int:
-    """Return the least number of offsets that each partition skips."""
-    age_ms = max(0, origin.restored_ms - origin.point_ms)
-    return GAP_OFFSETS + min(age_ms * OFFSETS_PER_S // 1000, OFFSETS_MAX)
+def gap_size(age_ms: int) -> int:
+    """Return the least number of offsets that each partition of a point with this age skips."""
+    return GAP_OFFSETS + min(max(0, age_ms) * OFFSETS_PER_S // 1000, OFFSETS_MAX)
 
 
 async def add_gaps(state: State, source: DeadlineBucket, origin: RestoreOrigin, rng: Random) -> None:
     """Store a gap at the end of each stream of a restored cluster's state."""
-    size = gap_size(origin)
+    size = gap_size(origin.restored_ms - origin.point_ms)
     ends = {key: offset_gaps.known_end(state, stream) + size for key, stream in state.streams.items()}
     with suppress(Refused, Corrupt):  # a backup has no metadata, and a cluster may have lost them
         _, present = await read_cluster(source, rng)

@@ -149,7 +149,7 @@ async def restore(
         raise DamagedPoint(f"the restore point is damaged: {error}. {_START_AGAIN}") from error
     await _write_head(target, state, rng)
     await _delete_plan(target)
-    gap_offsets = next_offsets.gap_size(origin) if request.has_gap else 0
+    gap_offsets = next_offsets.gap_size(origin.restored_ms - origin.point_ms) if request.has_gap else 0
     return replace(_result(state, origin, is_repeat=False), losses=losses, gap_offsets=gap_offsets)
 
 

@@ -5,6 +5,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import zip_longest
 from random import Random
 from typing import Any, Final, TypeVar
 from uuid import UUID
@@ -18,12 +19,13 @@ from automq_broker.contract.admin.imports import (
     ImportState,
 )
 from automq_broker.kernel.errors import Refused, Retry
-from automq_broker.metadata import imports
+from automq_broker.metadata import imports, offset_gaps
 from automq_broker.metadata.keyspaces import POINTS
 from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import Stream
 from automq_broker.offline.bucket import DeadlineBucket
 from automq_broker.offline.metadata import read_cluster
+from automq_broker.offline.restore.next_offsets import gap_size
 from automq_broker.offline.topic_import.source import Source, packed
 from automq_broker.offline.topic_import.writer import Writer
 
@@ -56,6 +58,8 @@ class Importer:
     send: Send
     name: str
     overrides: Mapping[str, str] = field(default_factory=dict)
+    has_gap: bool = False
+    """Whether new records skip the offsets that the source may have used since the point."""
     rng: Random
     advance: Callable[[float], None] = lambda _: None
     size_bytes: int = field(init=False)
@@ -123,7 +127,21 @@ class Importer:
         await self._store_and_commit(
             topic.topic_id, offsets, jobs, deque(range(begun.first_object_id, begun.end_object_id))
         )
-        return not jobs and (await self.send(FinishImportRequest(topic_id=topic.topic_id))).is_finished
+        if jobs:
+            return False
+        for request in self._gaps(topic.topic_id, copies, begun.now_ms):
+            await self.send(request)
+        return (await self.send(FinishImportRequest(topic_id=topic.topic_id))).is_finished
+
+    def _gaps(self, topic_id: UUID, copies: Sequence[Stream], now_ms: int) -> Iterator[AddToImportRequest]:
+        """Yield the requests that add each partition's first offset gap, then its second, and so on."""
+        state, size, columns = self.source.state, gap_size(now_ms - self.source.point.created_ms), []
+        for stream, copy in zip(self.source.streams, copies, strict=True):
+            end = offset_gaps.known_end(state, stream) + size
+            gaps = (*offset_gaps.of_stream(state, stream.stream_id), *([(end, end)] if self.has_gap else ()))
+            columns.append([(copy.stream_id, *gap) for gap in gaps])
+        for row in zip_longest(*columns):
+            yield from (AddToImportRequest(topic_id=topic_id, gaps=some) for some in _chunks(list(filter(None, row))))
 
     def _offsets(self, topic_id: UUID, copies: Sequence[Stream]) -> list[AddToImportRequest]:
         """Return the requests that add the missing leader epochs and start offsets. The batches keep their epochs."""

@@ -10,7 +10,7 @@ from automq_broker.kernel.errors import ClientFault, NotMine
 from automq_broker.log.partition import Isolation
 from automq_broker.metadata import hidden
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic, SetConfigs
-from automq_broker.metadata.keyspaces import FEATURE_LEVELS
+from automq_broker.metadata.keyspaces import FEATURE_LEVELS, RETENTION_DEFAULTS
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.metadata.trash import PurgeTopic
 from automq_broker.wire.codes import ErrorCode
@@ -295,3 +295,19 @@ def test_a_topic_with_records_that_becomes_compacted_waits(ending):
                 await life.control.submit(hidden.PurgeHidden(topic_id=partition.topic_id, now_ms=LoopClock().now_ms()))
         await cleaner.run_once()
         assert await read(partition) == {1: (b"k", b"2")}
+
+
+def test_the_advice_has_the_loosest_former_values_and_counts_other_brokers_defaults():
+    @play()
+    async def _(life):
+        await filled(life, retention_ms="600000")
+        changes, state = life.running.engine.recent_changes, life.control.state
+        for value in ("604800000", "60000", "1000"):
+            await configure(life, retention_ms=value)
+        assert changes.tightening(state.topic("t")).values == {"retention.ms": "604800000"}
+        await life.control.submit(
+            SetConfigs(resource_type=ResourceType.TOPIC, resource_name="t", deletes=("retention.ms",))
+        )
+        assert changes.tightening_anywhere(state.topic("t")) is None
+        await life.control.submit(RETENTION_DEFAULTS.command({"1": '{"retention.ms":"5"}'}))
+        assert changes.tightening_anywhere(state.topic("t")).values == {"retention.ms": "604800000"}

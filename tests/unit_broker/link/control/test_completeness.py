@@ -1,6 +1,7 @@
 """A start time never shortens a compacted topic, and `verify` passes only a copy that is complete and healthy."""
 
 import asyncio
+import copy
 from collections import Counter
 from uuid import UUID
 
@@ -137,7 +138,7 @@ def test_verify_exposes_a_compacted_topic_that_was_copied_from_a_start_time(poli
         set_policy(world, policy)  # the copy is now what an earlier release made of a compacted topic
         await world.until(lambda: world.copy.is_compacted)
         if is_promoted:  # by an earlier release, which did not refuse it
-            monkeypatch.setattr(promotion, "_check_compacted_starts", lambda *_: asyncio.sleep(0))
+            monkeypatch.setattr(promotion, "_check_starts", lambda *_, **__: asyncio.sleep(0))
             await promote(world)
         for full in (False, True):
             (found,) = (await verified(world, full=full)).differences
@@ -257,8 +258,11 @@ def test_verify_counts_what_it_does_not_compare_and_follows_the_start_time():
         assert (await verified(world)).batches == 42
         await world.apply()
         assert await problems(world) == [("t-0", "Missing")]
+        assert reasons((await world.start_promotion(producers_stopped=True)).problems) == [("t", "Missing")]
 
+        await world.apply(start_time_ms=START_MS)
         await promote(world)
+        await world.apply()
         found = await verified(world)
         assert (found.batches, found.skipped_offsets, found.differences) == (42, {"DeletedHere": 50}, ())
         world.log.delete_before(52)
@@ -337,5 +341,19 @@ def test_verify_ends_although_a_partition_grows_faster_than_it_is_compared():
         writer.cancel()
         assert result.differences == ()
         assert result.batches >= 60
+
+    run(scenario)
+
+
+def test_a_copy_that_lacks_undeleted_records_is_not_promoted():
+    async def scenario(world):
+        write_keys(world.log)
+        await world.create()
+        before = copy.copy(vars(world.log)), list(world.log.batches)
+        world.log.delete_before(50)
+        await world.until(lambda: world.copy.start_offset == 50)
+        vars(world.log).update(before[0], batches=before[1])
+        refused = await world.start_promotion(producers_stopped=True)
+        assert reasons(refused.problems) == [("t", "Missing")]
 
     run(scenario)

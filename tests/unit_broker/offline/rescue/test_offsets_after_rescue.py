@@ -11,9 +11,14 @@ from fakes.virtual_time import run_virtual
 from unit_broker.offline.rescue.holes_support import rescued
 
 
-@pytest.mark.parametrize(("wal", "expected"), [("current", 3), ("empty", 2 + GAP_OFFSETS), ("old", 2 + GAP_OFFSETS)])
+@pytest.mark.parametrize(
+    ("wal", "expected"),
+    [("current", 3), ("empty", 2 + GAP_OFFSETS), ("empty, no metadata", 2 + GAP_OFFSETS), ("old", 2 + GAP_OFFSETS)],
+)
 def test_no_offset_is_reused(wal, expected):
     """Two records are uploaded, and one is only in the WAL. The old WAL has the first, and comes without the object."""
+
+    is_all_lost, wal = wal.endswith(", no metadata"), wal.partition(",")[0]
 
     async def scenario():
         world = World()
@@ -26,6 +31,8 @@ def test_no_offset_is_reused(wal, expected):
             await partition.append(one_batch(b"2"))
         world.platter = {"current": world.platter, "empty": Platter(CAPACITY_BYTES), "old": old}[wal]
         for key in world.store.keys(DATA_PREFIX) if wal == "old" else ():
+            del world.store.objects[key]
+        for key in world.store.keys("meta/") if is_all_lost else ():
             del world.store.objects[key]
         await rescued(world.store, [] if wal == "empty" else [MemoryWal(platter=world.platter)])
         async with world.life() as life:

@@ -33,8 +33,7 @@ def test_new_records_skip_the_gap_unless_the_cluster_is_a_clone(has_gap, skipped
 
 
 def test_the_gap_grows_with_the_age_of_the_point():
-    origin = run_virtual(restoring(backup(), MemoryStore())).origin
-    sizes = [next_offsets.gap_size(replace(origin, restored_ms=origin.point_ms + ms)) for ms in (-5, 0, 60_000)]
+    sizes = [next_offsets.gap_size(ms) for ms in (-5, 0, 60_000)]
     assert sizes == [GAP_OFFSETS, GAP_OFFSETS, GAP_OFFSETS + 60_000_000]
 
 

@@ -1,6 +1,7 @@
 """A topic of a backup is imported into a running cluster of real engines."""
 
 import asyncio
+import contextlib
 import logging
 import uuid
 from dataclasses import replace
@@ -12,11 +13,12 @@ import pytest
 from automq_broker.admin.import_calls import ImportCalls
 from automq_broker.admin.trash_calls import TrashRefused
 from automq_broker.contract.admin.imports import ROWS_MAX, AddToImportRequest, BeginImportRequest, ImportedObject
+from automq_broker.contract.offset_gaps import GAP_OFFSETS
 from automq_broker.contract.trash import HOLD_CONFIG, PROTECTION_CONFIG
 from automq_broker.engine.txn_index.index import AbortedTransactions
 from automq_broker.kernel.errors import ClientFault, Corrupt, NotMine, Refused
 from automq_broker.log.transactions import Aborted
-from automq_broker.metadata import durability, hidden, imports, keyspaces
+from automq_broker.metadata import durability, hidden, imports, keyspaces, offset_gaps
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic, RetireBlock
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
 from automq_broker.metadata.invariants import findings
@@ -418,5 +420,20 @@ def test_adjacent_ranges_of_several_objects_share_a_new_object(monkeypatch):
         await imported(cluster, store)
         assert len(cluster.control.state.objects) == 2  # the second has the marker
         await check_orders(node)
+
+    with_broker(scenario)
+
+
+@pytest.mark.parametrize("calls", range(5, 9))
+def test_new_records_skip_the_offsets_since_the_point_also_after_a_kill(calls):
+    store = backup()
+
+    async def scenario(cluster, node):
+        with contextlib.suppress(pytest.fail.Exception):  # the run had fewer calls
+            await killed_after(cluster, store, calls, name="orders", has_gap=True)
+        await imported(cluster, store, name="orders", has_gap=True)
+        partition = await check_orders(node, "orders")
+        assert (await partition.append(one_batch(b"new"))).base_offset >= 3 + GAP_OFFSETS
+        assert len(offset_gaps.of_stream(cluster.control.state, partition.stream_id)) == 1
 
     with_broker(scenario)

@@ -21,6 +21,7 @@ Examples:
 @click.option("--from", "source", metavar="URI", help="A backup, or another cluster's bucket. Default: --bucket.")
 @click.option("--point", metavar="N|latest", callback=check_point, help="The restore point's number. Default: latest.")
 @click.option("--with-removed", is_flag=True, help="Include the records that `topic undelete` could then bring back.")
+@click.option("--no-gap", is_flag=True, help="Under the old name, let new records reuse offsets from after the point.")
 @click.option("--set", "overrides", metavar="KEY=VALUE", multiple=True, help="Change a config of the new topic.")
 @click.option("--bucket", metavar="URI", help="The running cluster's bucket, which the command writes to.")
 @click.option("--admin", "urls", metavar="URL", multiple=True, help="URL of a broker's admin API. Can be repeated.")
@@ -36,7 +37,7 @@ def command(**options: Any) -> None:
     """Copy a topic from a restore point or a backup into a new topic.
 
     The records keep their offsets, and the topic its configs, except for a table. Open transactions are aborted. No
-    users, ACLs or group offsets are copied. Run the same command again to resume it.
+    users, ACLs or group offsets are copied. Repeat it with the same --point to resume it.
 
     Exit codes: 0 done, 1 failed, 2 wrong usage, 3 objects are damaged.
     """

@@ -63,6 +63,7 @@ class Options:
     source: str | None
     point: str | None
     with_removed: bool
+    no_gap: bool
     overrides: tuple[str, ...]
     bucket: str | None
     urls: tuple[str, ...]
@@ -120,6 +121,7 @@ async def _import(options: Options, uri: str, client: AdminClient, bar: Bar) -> 
             send=partial(_send, client),
             name=options.new_name or options.name,
             overrides=dict(each.split("=", 1) for each in options.overrides),
+            has_gap=not options.no_gap and options.new_name in (None, options.name),
             rng=rng,
             advance=bar.advance,
         )
@@ -128,6 +130,8 @@ async def _import(options: Options, uri: str, client: AdminClient, bar: Bar) -> 
         except Retry as error:  # a wrong token, address or config should not be tried for a minute
             raise Refused(str(error)) from error
         if not is_repeat and not options.dry_run:
+            number = source.point.number
+            echo(f"importing point {number}; if this stops, repeat it with --point {number}", err=True)
             bar.total(importer.size_bytes)
             await _while_memory_lasts(asyncio.create_task(importer.run()))
         return importer, is_repeat
@@ -182,6 +186,8 @@ def _print(importer: Importer, options: Options, *, is_repeat: bool, seconds: fl
     )
     if dropped:
         echo(f"The new topic has no table, so it lacks these configs: {', '.join(dropped)}")
+    if importer.has_gap:
+        echo("New records skip the offsets that the topic may have used since the point.")
     _print_missing(options.name, name, missing)
     echo(f"Its records do not expire until you run: {shell_command('automq topic release', name)}")
 

@@ -63,6 +63,8 @@ class Report:
         where = counted(len(self.undone), "partition")
         lines = [f"{self.request.name} has {counted(self.records, 'record')} in {where} {since}."]
         lines += [f"  {counted(n, 'key')} {_MEANINGS[verdict]}" for verdict, n in self.plan.counts().items() if n]
+        if self.undone and not any(each.start for each in self.undone.values()):
+            lines += ["warning: that is before the first record of these partitions, so all their keys are deleted."]
         if self.older:
             lines += [f"{self.older} of the records have earlier timestamps, but follow a later one; see --to-offsets."]
         if self.compacted:
@@ -97,6 +99,11 @@ class Report:
             ]
         elif not self.is_held:
             lines += ["The rewind is complete, and the hold is released."]
+        elif self.is_complete:
+            releasing = shell_command("automq topic release", self.request.name, options=connection_options())
+            lines += [
+                f"The rewind is complete. The topic had a hold before, which pauses compaction until: {releasing}"
+            ]
         else:
             lines += self.hold_lines()
         echo(*lines, err=self.request.as_json)
