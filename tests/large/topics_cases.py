@@ -3,7 +3,7 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from automq_broker.metadata.rows import ResourceType
+from automq_broker.metadata.rows import ResourceType, is_hidden_config
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import Record, decode_records, encode_batch
 from large.cases import covers
@@ -144,6 +144,10 @@ def life_of_a_thousand_topics(large):
     with large.measuring(PURGE_LINES):
         large.tool.ok("DeleteRecords", topics=topics_of(names, offset=-1), timeout_ms=TIMEOUT_MS)
     assert set(offsets(large, EARLIEST, names).values()) == {1}
+    engine = engine_of(large)
+    with large.measuring(PURGE_LINES):
+        assert large.on_loop(engine.hidden_records.erase_now) == []
+    assert not engine.open_partitions.with_hidden
     with large.measuring(COMMIT_LINES):
         large.tool.ok("DeleteTopics", topics=[{"name": name} for name in names], timeout_ms=TIMEOUT_MS)
         until(lambda: (names[-1], 2) not in engine_of(large).open_partitions.by_name)
@@ -163,12 +167,15 @@ def configs_of_a_thousand_topics(large):
             {"resource_type": ResourceType.TOPIC, "resource_name": name, "configs": list(configs)} for name in CHANGED
         ]
 
-    metadata = engine_of(large).metadata
+    def own_configs():
+        configs = engine_of(large).metadata.state.topic(CHANGED[-1]).configs
+        return {name: value for name, value in configs.items() if not is_hidden_config(name)}
+
     with large.measuring(COMMIT_LINES):
         large.tool.ok("IncrementalAlterConfigs", resources=resources({"name": "retention.ms", "value": "-1"}))
-        assert large.on_loop(lambda: metadata.state.topic(CHANGED[-1]).configs) == {"retention.ms": "-1"}
+        assert large.on_loop(own_configs) == {"retention.ms": "-1"}
         large.tool.ok("AlterConfigs", resources=resources())
-        assert large.on_loop(lambda: metadata.state.topic(CHANGED[-1]).configs) == {}
+        assert large.on_loop(own_configs) == {}
 
 
 @covers("AlterPartitionReassignments", "ListPartitionReassignments", "ElectLeaders")

@@ -85,6 +85,7 @@ WITH_ZONES = {metric.name for metric in METRICS if metric.name.startswith(("auto
 
 
 RARE = {
+    "automq_group_adjusted_offset": "after a lost WAL: clients/test_wal_loss_gap.py",
     "automq_client_gauge": "with a subscription: clients/test_client_metrics.py",
     "automq_client_counter_total": "the same",
     "automq_client_pushes_refused_total": "the same",

@@ -570,7 +570,7 @@ MUTANTS = {
         workload="undelete",
     ),
     "a new leader that serves hidden records": Mutant(
-        (Edit("engine/partitions/manager.py", "        self._follow_starts((stream.stream_id,))\n", ""),),
+        (Edit("engine/partitions/manager.py", "if hidden.has_any(self._metadata.state, topic):", "if False:"),),
         ("U2",),
         workload="undelete",
     ),

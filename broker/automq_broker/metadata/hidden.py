@@ -15,6 +15,7 @@ A leader's command names the number of undeletions that it has seen, so none tha
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 from uuid import UUID
 
@@ -24,7 +25,7 @@ from automq_broker.metadata.commands import AdvanceStart, Command
 from automq_broker.metadata.keyspace import Keyspace
 from automq_broker.metadata.keyspaces import HIDDEN_RECORDS, Step
 from automq_broker.metadata.records import ConfigsChanged
-from automq_broker.metadata.rows import UNDELETIONS_CONFIG
+from automq_broker.metadata.rows import UNDELETIONS_CONFIG, TopicRow
 from automq_broker.metadata.state_tables import StateTables
 from automq_broker.metadata.tables import Stream, Topic
 
@@ -67,7 +68,17 @@ class PurgeHidden(Command[None]):
 
 def keyspace_of(topic: Topic) -> Keyspace[int, tuple[Step, ...]]:
     """Return a topic's steps by stream id. The owner is its first stream, because a restore may change its name and id."""
-    return HIDDEN_RECORDS.of(str(topic.streams[0]))
+    return _keyspace(topic.streams[0])
+
+
+@lru_cache(maxsize=1024)  # COST: each partition that opens reads it
+def _keyspace(first_stream_id: int) -> Keyspace[int, tuple[Step, ...]]:
+    return HIDDEN_RECORDS.of(str(first_stream_id))
+
+
+def has_any(state: StateTables, topic: TopicRow) -> bool:
+    """Whether a topic has hidden records."""
+    return _keyspace(topic.partitions[0].stream_id).resource in state.config_rows
 
 
 def steps_of(state: StateTables, stream: Stream) -> tuple[Step, ...]:

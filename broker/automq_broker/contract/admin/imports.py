@@ -16,7 +16,7 @@ from automq_broker.contract.admin.values import (
 )
 
 ROWS_MAX: Final = 400
-"""The maximum number of epochs, start offsets and ranges in one request. It bounds the size of a commit."""
+"""The maximum number of epochs, start offsets, ranges and gaps in one request. It bounds the size of a commit."""
 
 _Epoch = Annotated[int, Field(ge=0, le=2**31 - 1_000_000), BeforeValidator(whole_number)]
 _Crc = Annotated[int, Field(ge=0, lt=2**32), BeforeValidator(whole_number)]
@@ -63,9 +63,8 @@ class AddToImportRequest(Question):
 
     @model_validator(mode="after")
     def _check_size(self) -> Self:
-        others = len(self.epochs) + len(self.starts) + sum(len(each.ranges) for each in self.objects)
-        if others + len(self.gaps) > ROWS_MAX or (others and self.gaps):
-            raise ValueError(f"one request adds at most {ROWS_MAX} epochs, start offsets and ranges, or as many gaps")
+        if sum(map(len, (self.epochs, self.starts, self.gaps, *(each.ranges for each in self.objects)))) > ROWS_MAX:
+            raise ValueError(f"one request adds at most {ROWS_MAX} epochs, start offsets, ranges and gaps")
         return self
 
 

@@ -223,7 +223,7 @@ class OpenPartitions:
                     if not is_keyspace(name):
                         self._all_dirty = True
                     self._follow_starts(hidden.changed_streams(record))
-                case meta_records.StartAdvanced():
+                case meta_records.StartAdvanced() if record.stream_id in self.by_stream:
                     self._follow_starts((record.stream_id,))
                 case _:
                     continue
@@ -532,8 +532,10 @@ class OpenPartitions:
         self._follow_link(partition.topic, [partition])
         self.by_stream[stream.stream_id] = partition
         self.by_name[topic.name, index] = partition
-        self._configure(partition, log.settings)
-        self._follow_starts((stream.stream_id,))
+        if log.is_compacted and not log.end_offset:
+            self.compacted_while_empty.add(stream.stream_id)
+        if hidden.has_any(self._metadata.state, topic):
+            self._follow_starts((stream.stream_id,))
         return partition
 
     def announce_all(self) -> None:

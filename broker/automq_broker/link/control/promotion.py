@@ -138,9 +138,8 @@ async def _check_starts(
 ) -> None:
     """Refuse a copy that begins after the source's start, unless the link has a start time and the topic is not compacted.
 
-    A whole copy lacks the records that the source has undeleted, or that a former start time left out.
-    The start time shortens a topic that becomes compacted
-    only later, and in release 0.2.0 every topic. Such a copy can lack live keys.
+    A whole copy lacks the records that the source has undeleted, or that a former start time left out. The start time
+    shortens a topic that becomes compacted only later, and in release 0.2.0 every topic. Such a copy can lack live keys.
     """
     state = context.metadata.state
     # ORDER: the copy's starts first, because a whole copy follows the source's starts and is never ahead of them.

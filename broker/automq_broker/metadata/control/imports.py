@@ -82,8 +82,8 @@ def add(state: StateTables, command: AddToImport) -> Decision[None]:
     """Add what an unfinished import does not have yet."""
     if not imports.is_unfinished(state, command.topic_id):
         raise ClientFault(ErrorCode.UNKNOWN_TOPIC_ID, "The import was purged from the trash, or is already finished.")
-    if command.objects and (command.epochs or command.starts):
-        raise ClientFault(ErrorCode.INVALID_REQUEST, "Objects must be added after the epochs and start offsets.")
+    if sum(map(bool, (command.epochs or command.starts, command.objects, command.gaps))) > 1:
+        raise ClientFault(ErrorCode.INVALID_REQUEST, "Add the epochs and start offsets, then objects, and then gaps.")
     if command.gaps:
         return Decision(_gaps(state, command), None)
     return Decision((*_epochs(state, command), *_starts(state, command), *_objects(state, command)), None)
