@@ -69,16 +69,21 @@ def commit(bootstrap, offsets):
         wait_until(is_stored, WAIT_S, f"{group} has an offset", every_s=0.2)
 
 
+def by_group(broker, metric):
+    with urllib.request.urlopen(f"http://127.0.0.1:{broker.admin_port}/metrics", timeout=WAIT_S) as response:
+        found = re.findall(metric + r'\{group="(\w+)".*\} (\S+)', response.read().decode())
+    return {group: float(value) for group, value in found}
+
+
 def lags(broker):
     """Return the lags of the groups `behind` and `ahead`, after checking that the command, console and metrics agree."""
     listed = {
         row["name"]: row["lag"] for row in run_call(Cluster(broker.bootstrap, {}), groups.listing, None)["groups"]
     }
-    with urllib.request.urlopen(f"http://127.0.0.1:{broker.admin_port}/metrics", timeout=WAIT_S) as response:
-        metrics = dict(re.findall(r'automq_group_lag_records\{group="(\w+)".*\} (\S+)', response.read().decode()))
+    metrics = by_group(broker, "automq_group_lag_records")
     for group in ("behind", "ahead"):
         described = automq("group", "describe", group, "--json", "--bootstrap-server", broker.bootstrap).json
-        assert described["partitions"][0]["lag"] == listed[group] == float(metrics[group])
+        assert described["partitions"][0]["lag"] == listed[group] == metrics[group]
     return listed["behind"], listed["ahead"]
 
 
@@ -120,6 +125,11 @@ def test_consumers_that_had_read_lost_records_get_every_new_record(tmp_path):
             process.wait_ready(lambda each=process: f"Offset:{expected[-1][0]}\tnew" in each.log(), WAIT_S)
             assert re.findall(r"^Partition:0\tOffset:(\d+)\t(\w+)$", process.log(), re.MULTILINE) == expected, name
         assert lags(broker) == (KEPT - 1 + NEW, NEW)
+        wait_until(
+            lambda: by_group(broker, "automq_group_adjusted_offset").get("behind") == 1 + GAP_OFFSETS,
+            WAIT_S,
+            "the gap is in the bucket",
+        )
         assert (
             automq("topic", "describe", TOPIC, "--json", *server).json[0]["partitions"][0]["records_max"] == KEPT + NEW
         )

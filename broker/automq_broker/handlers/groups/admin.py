@@ -15,6 +15,7 @@ import asyncio
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING
 
+from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.groups.messages import DeleteAnswer
 from automq_broker.groups.messages import DescribedGroup as GroupView
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
@@ -44,6 +45,8 @@ if TYPE_CHECKING:
 _NOT_FOUND_FROM = 6
 _ROW_COST = 8
 _DELETION_COST = 100
+_DELETIONS_IN_FLIGHT_MAX = 100
+"""COST: all writes that one group commit of the WAL makes durable are completed without an interruption."""
 
 
 def describe_groups(request: DescribeGroupsRequest, context: "RequestContext") -> Steps[DescribeGroupsResponse]:
@@ -137,12 +140,24 @@ def delete_groups(
         yield _ROW_COST + min(len(moves), _DELETION_COST)
         return DeletableGroupResult(group_id=group_id, error_code=code)
 
-    return respond_per_group(
-        dict.fromkeys(request.groups_names),
-        lambda group_id: _delete(group_id, deleted, context),
-        row,
-        lambda rows: DeleteGroupsResponse(results=rows),
-    )
+    names = list(dict.fromkeys(request.groups_names))
+
+    def delete_from(start: int) -> Steps[DeleteGroupsResponse | Awaitable[DeleteGroupsResponse]]:
+        return respond_per_group(
+            names[start : start + _DELETIONS_IN_FLIGHT_MAX],
+            lambda group_id: _delete(group_id, deleted, context),
+            row,
+            lambda rows: DeleteGroupsResponse(results=rows),
+        )
+
+    async def delete_all() -> DeleteGroupsResponse:
+        rows = []
+        for start in range(0, len(names), _DELETIONS_IN_FLIGHT_MAX):
+            part = await run_sliced(delete_from(start))
+            rows += (part if isinstance(part, DeleteGroupsResponse) else await part).results
+        return DeleteGroupsResponse(results=rows)
+
+    return (yield from delete_from(0)) if len(names) <= _DELETIONS_IN_FLIGHT_MAX else delete_all()
 
 
 def _delete(

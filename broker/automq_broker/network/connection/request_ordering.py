@@ -22,12 +22,12 @@ _MANY_AT_ONCE: Final = (
     _DELETE_TOPICS,
     _DELETE_RECORDS,
     _CREATE_PARTITIONS,
-    _DELETE_GROUPS,
     _OFFSET_DELETE,
 )
 """Changes that are decided in arrival order. Several requests of the same API may run together and share a commit."""
 
 _ONE_AT_A_TIME: Final = (
+    _DELETE_GROUPS,
     _ALTER_CONFIGS,
     _ELECT_LEADERS,
     _INCREMENTAL_ALTER_CONFIGS,
