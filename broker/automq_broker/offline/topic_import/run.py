@@ -139,7 +139,7 @@ class Importer:
         for stream, copy in zip(self.source.streams, copies, strict=True):
             end = offset_gaps.known_end(state, stream) + size
             gaps = (*offset_gaps.of_stream(state, stream.stream_id), *([(end, end)] if self.has_gap else ()))
-            columns.append([(copy.stream_id, *gap) for gap in gaps])
+            columns.append([(copy.stream_id, first, last) for first, last in gaps])
         for row in zip_longest(*columns):
             yield from (AddToImportRequest(topic_id=topic_id, gaps=some) for some in _chunks(list(filter(None, row))))
 
