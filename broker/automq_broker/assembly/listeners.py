@@ -12,6 +12,8 @@ from automq_broker.settings import Settings
 _IN_FLIGHT_DISK_WAL = 64
 _IN_FLIGHT_BUCKET_WAL = 1024
 
+REGISTRY_CONNECTIONS_MAX = 1000
+
 
 def limits(settings: Settings) -> Limits:
     """Return the limits on every resource that a client can consume."""
@@ -23,7 +25,7 @@ def limits(settings: Settings) -> Limits:
         in_flight_requests=_in_flight_requests(settings),
         unsent_bytes=network.connection_unsent_bytes_max,
         answer_bytes=network.unsent_bytes_max,
-        connections=min(network.max_connections, connections_possible()),
+        connections=min(network.max_connections, connections_possible() - registry_connections(settings)),
         connections_per_ip=network.max_connections_per_ip,
         ip_overrides=settings.ip_limits,
         idle_s=network.connections_max_idle_ms / 1000 if network.connections_max_idle_ms >= 0 else float("inf"),
@@ -35,6 +37,11 @@ def limits(settings: Settings) -> Limits:
         receive_buffer=network.socket_receive_buffer_bytes,
         slow_request_s=settings.node.slow_request_ms / 1000,
     )
+
+
+def registry_connections(settings: Settings) -> int:
+    """Return how many of the process's file descriptors are set aside for the clients of the schema registry."""
+    return min(REGISTRY_CONNECTIONS_MAX, connections_possible() // 4) if settings.schema_registry.is_enabled else 0
 
 
 def _in_flight_requests(settings: Settings) -> int:

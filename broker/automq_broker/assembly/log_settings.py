@@ -4,7 +4,7 @@ from automq_broker.engine.dependencies import TopicSettings
 from automq_broker.handlers.common.config_entries import effective
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.log.batch_validation import LogSettings
-from automq_broker.metadata.configs.topic import TOPIC_CONFIGS, parse, validated_parts
+from automq_broker.metadata.configs.topic import TOPIC_CONFIGS, parse, validated_parts, validates_record_subjects
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.settings import Settings
@@ -54,6 +54,7 @@ class _Topics:
             compression_level=_level(level, self.config_of(topic, level)) if level in TOPIC_CONFIGS else None,
             is_compacted="compact" in self.config_of(topic, "cleanup.policy").split(","),
             schema_parts=validated_parts(topic.configs),
+            has_record_subjects=validates_record_subjects(topic.configs),
             producer_id_expiration_ms=producer_id_expiration_ms,
         )
 

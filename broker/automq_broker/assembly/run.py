@@ -16,7 +16,6 @@ from automq_broker.adapters.bucket.uri import DirectoryLocation, parse_bucket_ur
 from automq_broker.adapters.clock import SystemClock
 from automq_broker.adapters.process.allocator import keep_free_memory, use_one_arena
 from automq_broker.adapters.process.event_loop import (
-    connections_possible,
     end_after,
     on_stop_signals,
     raise_open_files_limit,
@@ -26,6 +25,7 @@ from automq_broker.adapters.process.scheduling import request_short_slices
 from automq_broker.adapters.wal.factory import parse_wal_uri
 from automq_broker.assembly.admin_pages import AdminPages
 from automq_broker.assembly.broker import Broker
+from automq_broker.assembly.listeners import limits
 from automq_broker.assembly.wal import measured
 from automq_broker.contract.mounts import storage_warning
 from automq_broker.controller.clock import FORWARD_WAIT_MS, ClusterClock
@@ -75,7 +75,7 @@ def run(
     for warning in storage_warnings(settings):  # ORDER: before a WAL in memory can exceed the memory limit
         log.warning("unsafe storage", extra={"reason": warning})
     open_files = raise_open_files_limit()
-    if (possible := connections_possible()) < settings.network.max_connections:
+    if (possible := limits(settings).connections) < settings.network.max_connections:
         log.warning("the limit of open files lowers max.connections", extra={"open_files": open_files, "to": possible})
     request_short_slices()
     clock = ClusterClock(SystemClock(), forward_wait_ms=forward_wait_ms)

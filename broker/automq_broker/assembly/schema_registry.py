@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from automq_broker.adapters.process.memory_trim import release_freed_memory
 from automq_broker.assembly.inter_broker import InterBroker
-from automq_broker.assembly.listeners import client_listeners, limits
+from automq_broker.assembly.listeners import client_listeners, limits, registry_connections
 from automq_broker.handlers.context import Services
 from automq_broker.handlers.controller_rpc import READ_SCHEMAS, SUBMIT_SCHEMAS
 from automq_broker.kernel.addresses import host_and_port
@@ -40,7 +40,7 @@ class SchemaRegistry:
         """Bind the port, on the host of the client listener of this name. Raises Refused."""
         followed = next(each for each in client_listeners(settings) if each.name == listener)
         self._listener = replace(followed, port=settings.schema_registry.port)
-        self._limits = limits(settings)
+        self._limits, self._connections_max = limits(settings), registry_connections(settings)
         self._socket = listen(replace(self._listener, name="of the schema registry"), self._limits.backlog)
         self.port: int = self._socket.getsockname()[1]
         self._checker = Checker()
@@ -73,7 +73,9 @@ class SchemaRegistry:
         if others is not None:
             others.register_handler(self.service.answer_peer, READ_SCHEMAS, SUBMIT_SCHEMAS)
         logins = HttpLogins(services.logins, listener.name, clock.local) if listener.must_log_in else None
-        self._server = RestServer(listener, self._limits, scheduler, logins, self.service.request)
+        self._server = RestServer(
+            listener, self._limits, self._connections_max, scheduler, logins, self.service.request
+        )
 
     def serve(self, advertised: Iterable[Endpoint]) -> None:
         """Accept clients."""

@@ -1,4 +1,4 @@
-"""The settings and the port of the built-in schema registry, and the client properties that name a registry."""
+"""The settings, the port and the subjects of the built-in schema registry, and the client properties that name a registry."""
 
 from typing import Final
 
@@ -15,3 +15,12 @@ CLIENT_URL: Final = f"{CLIENT_PREFIX}url"
 CLIENT_USER_INFO: Final = "basic.auth.user.info"
 """The client property with USER:PASSWORD, in Java and in Python."""
 CLIENT_CREDENTIALS_SOURCE: Final = "basic.auth.credentials.source"
+
+WITH_RECORD_NAMES: Final = "*"
+"""After `TOPIC-key` or `TOPIC-value` in a broker's request for ids, it adds the topic's `is_record_subject` subjects."""
+
+
+def is_record_subject(topic: str, subject: str) -> bool:
+    """Whether a subject is `TOPIC-RECORD`, as TopicRecordNameStrategy names it. A record's name has no dash."""
+    own, _, record = subject.rpartition("-")
+    return own == topic and record not in ("key", "value")

@@ -68,6 +68,8 @@ class LogSettings:
     """cleanup.policy holds 'compact': every record needs a key, so batches are decoded before they are accepted."""
     schema_parts: tuple[str, ...] = ()
     """Which of "key" and "value" must have a registered schema id (automq.schema.validation)."""
+    has_record_subjects: bool = False
+    """Whether the ids of the subjects TOPIC-RECORD count too."""
     producer_id_expiration_ms: int = 86_400_000
     """The idle time after which a producer's state is dropped (producer.id.expiration.ms)."""
     producers_max: int = 20_000

@@ -27,7 +27,7 @@ _LABELS: Final = {name.removeprefix("LABEL_").lower(): number for name, number i
 _DEPTH: Final = {"{": 1, "[": 1, "}": -1, "]": -1}
 _NEEDED_OPTIONS: Final = ("map_entry", "allow_alias", "features")
 _FIELD_META: Final = "confluent.field_meta"
-_MAP: Final = re.compile(r"map<\s*([\w.]+)\s*,\s*([\w.]+)\s*>")
+_MAP: Final = re.compile(r"map<\s*([\w.]+)\s*,\s*([\w.-]+)\s*>")
 
 
 def parse_proto(text: str) -> Any:

@@ -13,6 +13,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError
 
+from automq_broker.schema_registry.proto_names import loadable, unescaped, with_valid_parts
 from automq_broker.schema_registry.proto_source import complete, parse_proto
 from automq_broker.schema_registry.registry import Schema
 
@@ -42,11 +43,11 @@ class ProtobufFile:
     @property
     def message_names(self) -> list[str]:
         """The full names of the file's top-level messages, in their order."""
-        return [f"{self._file.package}.{each.name}".removeprefix(".") for each in self._file.message_type]
+        return [unescaped(f"{self._file.package}.{each.name}").removeprefix(".") for each in self._file.message_type]
 
     def named(self, full_name: str) -> Any:
         """Return the descriptor of a message in the file or its imports. Raises KeyError if there is none."""
-        return self._pool.FindMessageTypeByName(full_name)
+        return self._pool.FindMessageTypeByName(with_valid_parts(full_name))
 
     def select(self, payload: bytes) -> tuple[Any, bytes]:
         """Return the descriptor that the indexes at the start of the payload select, and the message after them."""
@@ -104,9 +105,9 @@ def _parsed(text: str) -> Any:
     try:
         file = FileDescriptorProto.FromString(b64decode(text, validate=True))
     except (ValueError, DecodeError):
-        return parse_proto(text)
+        return loadable(parse_proto(text))
     complete(file)
-    return file
+    return loadable(file)
 
 
 def _built_in(name: str) -> Any:

@@ -1,7 +1,7 @@
 """Caches the schema ids of the subjects that this broker validates, and limits its requests to the registry's leader."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
@@ -37,7 +37,7 @@ class SubjectIds:
 
     def __init__(
         self,
-        ids_of: Callable[[str], Awaitable[Mapping[int, str]]],
+        ids_of: Callable[[str], Awaitable[Iterable[tuple[int, str]]]],
         clock: Clock,
         start_task: Callable[[str, Coroutine[Any, Any, None]], object],
     ) -> None:
@@ -103,9 +103,9 @@ class SubjectIds:
         return ids
 
 
-def _encoded(guids: Mapping[int, str]) -> Iterator[bytes]:
+def _encoded(guids: Iterable[tuple[int, str]]) -> Iterator[bytes]:
     """Yield the ids and GUIDs that a record can carry. A migrated `_schemas` may hold others."""
-    for schema_id, guid in guids.items():
+    for schema_id, guid in guids:
         with suppress(OverflowError):
             yield encode_id(schema_id)
         with suppress(ValueError):

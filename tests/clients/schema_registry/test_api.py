@@ -10,9 +10,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing
 
 import pytest
+from automq_broker.assembly.listeners import REGISTRY_CONNECTIONS_MAX
 from automq_broker.network.limits.login_queue import LOGIN_S
 from automq_broker.schema_registry.formats.model import SCHEMA_BYTES_MAX
-from automq_broker.schema_registry.rest.server import BODY_BYTES_MAX, CONNECTIONS_MAX, MEMORY_BYTES_MAX
+from automq_broker.schema_registry.rest.server import BODY_BYTES_MAX, MEMORY_BYTES_MAX
 from clients.schema_registry.rest_support import MEDIA_TYPE, Rest, enable_registry, record, referring
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, ServerConfig
 from fakes.processes.broker_process import BrokerProcess
@@ -268,7 +269,7 @@ def test_unfinished_bodies_hold_bounded_memory_until_their_clients_leave(rest):
 
 
 def test_silent_connections_make_room_for_a_client_and_spare_those_that_were_used(rest):
-    with open_files(2 * CONNECTIONS_MAX), closing(rest.connect()) as used, ExitStack() as stack:
+    with open_files(2 * REGISTRY_CONNECTIONS_MAX), closing(rest.connect()) as used, ExitStack() as stack:
 
         def status() -> int:
             used.request("GET", "/subjects")
@@ -278,7 +279,9 @@ def test_silent_connections_make_room_for_a_client_and_spare_those_that_were_use
 
         assert status() == 200
         address = ("127.0.0.1", rest.port)
-        silent = [stack.enter_context(socket.create_connection(address, 20)) for _ in range(CONNECTIONS_MAX - 1)]
+        silent = [
+            stack.enter_context(socket.create_connection(address, 20)) for _ in range(REGISTRY_CONNECTIONS_MAX - 1)
+        ]
         time.sleep(LOGIN_S + 0.5)
         assert "known" in rest.get("/subjects")
         assert silent[0].recv(1) == b""

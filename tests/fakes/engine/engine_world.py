@@ -24,7 +24,7 @@ from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.engine.wal.recovery import read_superblock
 from automq_broker.kernel.ids import NodeId
 from automq_broker.log.batch_validation import LogSettings
-from automq_broker.metadata.configs.topic import validated_parts
+from automq_broker.metadata.configs.topic import validated_parts, validates_record_subjects
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.object_plans.log_cleaning_plan import CleaningConfig
 from automq_broker.ports import Buffer, Part
@@ -81,6 +81,7 @@ def log_settings_of(topic: TopicRow) -> LogSettings:
         compression_type=configs.get("compression.type", "producer"),
         timestamp_type=configs.get("message.timestamp.type", "CreateTime"),
         schema_parts=validated_parts(configs),
+        has_record_subjects=validates_record_subjects(configs),
     )
 
 

@@ -30,8 +30,11 @@ class InlineChecker:
         await asyncio.sleep(len(source.text) / 100_000)
         return avro.parse(source)
 
-    async def incompatibilities(self, reader, writer):
-        return avro.incompatibilities(reader, writer)
+    async def incompatibilities(self, reader, writer, *, is_lenient):
+        return avro.incompatibilities(reader, writer, is_lenient)
+
+    async def resolved(self, source):
+        return avro.resolved(source)
 
 
 def record(name, *fields, references=()):

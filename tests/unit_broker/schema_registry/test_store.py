@@ -63,8 +63,8 @@ async def test_a_schema_has_one_id_in_all_subjects_and_formattings(registry):
     assert (await registry.register("a", indented))[:3] == ("a", 1, 1)
     assert (await registry.register("other", indented))[:3] == ("other", 1, 1)
     assert (await registry.register("a", A2))[:3] == ("a", 2, 2)
-    assert await registry.ids_of("a") == {each.id: each.guid for each in await registry.search("a")}
-    assert [each.subject for each in await registry.by_guid((await registry.ids_of("a"))[1])] == ["a", "other"]
+    assert await registry.ids_of("a") == [(each.id, each.guid) for each in await registry.search("a")]
+    assert [each.subject for each in await registry.by_guid(dict(await registry.ids_of("a"))[1])] == ["a", "other"]
 
 
 @with_registry

@@ -7,6 +7,7 @@ while a link copies `_schemas`: a producer may have registered the id at the lin
 import asyncio
 from typing import Final
 
+from automq_broker.contract.schema_registry import WITH_RECORD_NAMES
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.errors import ClientFault, Retry
@@ -69,18 +70,18 @@ class SchemaCheck:
             link = copying_link(partition.engine.metadata.state, SCHEMAS_TOPIC)  # ORDER: before the lookup
             try:
                 async with asyncio.timeout_at(min(deadline, asyncio.get_running_loop().time() + _WAIT_S)):
-                    fresh = {part: await self.registry.current(f"{partition.topic}-{part}") for part in allowed}
+                    fresh = {part: await self.registry.current(_subject(partition, part)) for part in allowed}
             except (Retry, TimeoutError) as error:
                 reason = str(error) or "it did not respond in time"
                 return self._retriable(partition, header, f"The schema registry is unavailable: {reason}")
             if fresh != allowed:
                 found = await self._scan(batch, header, fresh)
             if link is not None and isinstance(found, list) and found and all(each.schema_id for each in found):
-                text = f"{_explain(found[0], partition.topic)}, but link '{link}' may still copy it"
+                text = f"{_explain(found[0], partition)}, but link '{link}' may still copy it"
                 return self._retriable(partition, header, text)
         if isinstance(found, ClientFault):
             return found
-        faults = {each.record: _explain(each, partition.topic) for each in found}
+        faults = {each.record: _explain(each, partition) for each in found}
         return invalid_records(list(faults.items())) if faults else None
 
     def _retriable(self, partition: Partition, header: BatchHeader, message: str) -> ClientFault:
@@ -88,7 +89,7 @@ class SchemaCheck:
         return ClientFault(ErrorCode.NOT_ENOUGH_REPLICAS, message)
 
     def _known(self, partition: Partition) -> _Allowed:
-        return {part: self.registry.known(f"{partition.topic}-{part}") for part in partition.log.settings.schema_parts}
+        return {part: self.registry.known(_subject(partition, part)) for part in partition.log.settings.schema_parts}
 
     async def _scan(self, batch: bytes, header: BatchHeader, allowed: _Allowed) -> list[UnknownId] | ClientFault:
         return await self._workers.run(
@@ -108,8 +109,12 @@ def _scan(
         return ClientFault(fault.code, fault.message)
 
 
-def _explain(unknown: UnknownId, topic: str) -> str:
-    subject = f"{topic}-{unknown.part}"
+def _subject(partition: Partition, part: str) -> str:
+    return f"{partition.topic}-{part}{WITH_RECORD_NAMES if partition.log.settings.has_record_subjects else ''}"
+
+
+def _explain(unknown: UnknownId, partition: Partition) -> str:
+    subject = _subject(partition, unknown.part).replace(WITH_RECORD_NAMES, f" or {partition.topic}-RECORD")
     if not unknown.schema_id:
         return f"The {unknown.part} has no schema id, and the topic requires one of subject {subject}"
     return f"Schema {decode_id(unknown.schema_id)} of the {unknown.part} is not registered under subject {subject}"

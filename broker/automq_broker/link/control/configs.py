@@ -7,7 +7,9 @@ from automq_broker.contract import durability, restore, trash
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.link.source import ConfigValue
 from automq_broker.metadata.configs.topic import (
+    RECORD_NAME_STRATEGY,
     SCHEMA_VALIDATION,
+    SUBJECT_STRATEGY,
     TOPIC_CONFIGS,
     is_local_config,
     parse,
@@ -29,6 +31,7 @@ _GUARANTEES: Final = {
     trash.PROTECTION_CONFIG: ("true",),
     trash.HOLD_CONFIG: ("true",),
     SCHEMA_VALIDATION.name: ("key", "value", "both"),
+    SUBJECT_STRATEGY.name: (RECORD_NAME_STRATEGY,),
 }
 """The values that promise something, by config. `guarantees` sets them at the promotion."""
 _TIMESTAMP_LIMITS: Final = ("message.timestamp.after.max.ms", "message.timestamp.before.max.ms")
@@ -55,8 +58,8 @@ def copied_configs(source: Mapping[str, ConfigValue], default_config: Callable[[
     values, dropped, guarantees = {}, [], []
     for name, (value, is_set_on_topic) in source.items():
         if name in _GUARANTEES:
-            if (word := (value or "").strip().lower()) in _GUARANTEES[name]:
-                guarantees.append(f"{name}={word}")
+            word = (value or "").strip().lower()
+            guarantees += [f"{name}={each}" for each in _GUARANTEES[name] if each.lower() == word]
         elif value is None or name not in TOPIC_CONFIGS or name in _ABOUT_THE_SOURCE or is_local_config(name):
             if is_set_on_topic:
                 dropped.append(name)

@@ -243,6 +243,18 @@ SCHEMA_VALIDATION: Final = TopicConfig(
 )
 """Like DURABILITY, it is described only where it is set."""
 
+RECORD_NAME_STRATEGY: Final = "TopicRecordNameStrategy"
+_STRATEGIES: Final = one_of("TopicNameStrategy", RECORD_NAME_STRATEGY)
+SUBJECT_STRATEGY: Final = TopicConfig(
+    name="automq.schema.subject.name.strategy",
+    type=ConfigType.STRING,
+    default="TopicNameStrategy",
+    check=_STRATEGIES[0],
+    allowed=_STRATEGIES[1],
+    doc="With TopicRecordNameStrategy, schema validation also accepts the ids of each subject TOPIC-RECORD.",
+)
+"""Like DURABILITY, it is described only where it is set."""
+
 _INTERNAL_SEGMENT_BYTES: Final = TopicConfig(
     name="internal.segment.bytes",
     type=ConfigType.INT,
@@ -261,6 +273,7 @@ ALL_CONFIGS: Final[Mapping[str, TopicConfig]] = {
     TRASH_RETENTION.name: TRASH_RETENTION,
     DELETION_PROTECTION.name: DELETION_PROTECTION,
     SCHEMA_VALIDATION.name: SCHEMA_VALIDATION,
+    SUBJECT_STRATEGY.name: SUBJECT_STRATEGY,
     _INTERNAL_SEGMENT_BYTES.name: _INTERNAL_SEGMENT_BYTES,
     **table.TABLE_CONFIGS,
     **TOPIC_CONFIGS,
@@ -270,13 +283,18 @@ ALL_CONFIGS: Final[Mapping[str, TopicConfig]] = {
 
 def is_local_config(name: str) -> bool:
     """Whether a topic config belongs to one cluster, so that links leave it alone and it can be set on a copy."""
-    local = (DURABILITY, DEAD_LETTERS, TRASH_RETENTION, DELETION_PROTECTION, SCHEMA_VALIDATION)
+    local = (DURABILITY, DEAD_LETTERS, TRASH_RETENTION, DELETION_PROTECTION, SCHEMA_VALIDATION, SUBJECT_STRATEGY)
     return any(name == config.name for config in local) or table.is_table_config(name)
 
 
 def validated_parts(configs: Mapping[str, str]) -> tuple[str, ...]:
     """Return which of "key" and "value" must have a registered schema id under these topic configs."""
     return _VALIDATED_PARTS.get(configs.get(SCHEMA_VALIDATION.name, "").strip(), ())
+
+
+def validates_record_subjects(configs: Mapping[str, str]) -> bool:
+    """Whether schema validation also accepts the ids of the subjects TOPIC-RECORD under these topic configs."""
+    return configs.get(SUBJECT_STRATEGY.name, "").strip() == RECORD_NAME_STRATEGY
 
 
 def parse(name: str, text: str) -> Value:

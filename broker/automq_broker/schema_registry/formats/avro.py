@@ -26,9 +26,9 @@ from avro.schema import (
     UnionSchema,
 )
 
-from automq_broker.schema_registry.formats import json_text
+from automq_broker.schema_registry.formats import json_text, table_columns
 from automq_broker.schema_registry.formats.avro_document import AvroDocument
-from automq_broker.schema_registry.formats.model import InvalidSchema, Parsed, SchemaType, Source
+from automq_broker.schema_registry.formats.model import Columns, InvalidSchema, Parsed, SchemaType, Source, last_words
 
 _OTHER_FORMATS: Final = {
     SchemaType.PROTOBUF: re.compile(r"""\b(?:syntax|edition)\s*=\s*["']"""),
@@ -38,7 +38,7 @@ _OTHER_FORMATS: Final = {
 
 
 def parse(source: Source) -> Parsed:
-    """See model.Format. Defaults and logical types are not validated, because Kafka Connect writes invalid ones."""
+    """See model.Format. Invalid defaults and logical types are accepted, because Kafka Connect writes them."""
     try:
         document = AvroDocument(source)
     except InvalidSchema as error:
@@ -51,14 +51,25 @@ def parse(source: Source) -> Parsed:
     normal = AvroDocument(source, normalize=True).form
     return Parsed(
         json_text.dump(document.form),
-        json_text.identity(document.form),
+        json_text.identity(document.form, rounds=True),
         json_text.dump(normal),
-        json_text.identity(normal),
+        json_text.identity(normal, rounds=True),
+        last_words(each["name"] for each in (normal.get("fields", ()) if isinstance(normal, dict) else ())),
     )
 
 
-def incompatibilities(reader: Source, writer: Source) -> list[str]:
+def resolved(source: Source) -> str:
+    """Return the schema with the types of its references written out."""
+    return json_text.dump(AvroDocument(source).resolved())
+
+
+def columns(source: Source) -> Columns:
     """See model.Format."""
+    return table_columns.of_avro(AvroDocument(source))
+
+
+def incompatibilities(reader: Source, writer: Source, _is_lenient: bool = False, /) -> list[str]:
+    """See model.Format. An invalid default counts as none, because Java's reader fails on it."""
     reading, writing = AvroDocument(reader).build(), AvroDocument(writer).build()
     resolution = _Resolution()
     if resolution.can_read(reading, writing):
@@ -120,7 +131,7 @@ class _Resolution(ReaderWriterCompatibilityChecker):
                 if written is not None:
                     yield from self.explain(field.type, written.type, f"{path}.{field.name}")
                 elif not field.has_default:
-                    yield f"{path}.{field.name}: the reader's field has no default, and the writer lacks it"
+                    yield f"{path}.{field.name}: the reader's field has no valid default, and the writer lacks it"
 
 
 def _field_pairs(reader: RecordSchema, writer: RecordSchema) -> Iterator[tuple[Field, Field | None]]:

@@ -1,7 +1,10 @@
 """Reads an Avro schema with its references, and gives it one spelling."""
 
+import math
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from types import NoneType
 from typing import Any, Final, cast
 
 from avro.constants import PRIMITIVE_TYPES
@@ -17,6 +20,15 @@ _CONTENTS: Final = {
 }  # fmt: skip
 """The attribute that each complex type requires."""
 _NAMED: Final = ("record", "error", "enum", "fixed")
+_RESERVED: Final = ("aliases", "doc", "fields", "items", "name", "namespace", "size", "symbols", "type", "values")
+"""The attributes that Java drops from a type for which Avro does not define them."""
+_DOUBLE: Final = re.compile(r"\s*([-+]?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?)[dDfF]?\s*", re.ASCII)
+_NOT_FINITE: Final = ("NaN", "Infinity", "-Infinity")
+_DEFAULT_TYPES: Final[dict[str, Any]] = {
+    "null": NoneType, "boolean": bool, "int": int, "long": int, "float": int | float, "double": int | float,
+    "string": str, "bytes": str, "fixed": str, "enum": str, "array": list, "map": dict, "record": dict, "error": dict,
+}  # fmt: skip
+_INTEGER_BITS: Final = {"int": 31, "long": 63}
 
 
 class AvroDocument:
@@ -44,7 +56,8 @@ class AvroDocument:
         if not isinstance(kind, str):
             raise InvalidSchema(f'{where}: a type must be a name, a list, or an object with a name as its "type"')
         if kind in PRIMITIVE_TYPES:
-            return self._with_attributes({"type": kind}, node) if isinstance(node, dict) and len(node) > 1 else kind
+            form = self._with_attributes({"type": kind}, node, *_RESERVED) if isinstance(node, dict) else {}
+            return form if len(form) > 1 else kind
         if isinstance(node, str) or kind not in _CONTENTS:
             return _relative(self._resolve(kind, space, where) if self._is_strict else self._find(kind, space), space)
         if _CONTENTS[kind] not in node:
@@ -52,7 +65,7 @@ class AvroDocument:
         if kind in _NAMED:
             return self._definition(node, space, where)
         return self._with_attributes(
-            {"type": kind, _CONTENTS[kind]: self._type(node[_CONTENTS[kind]], space, where)}, node
+            {"type": kind, _CONTENTS[kind]: self._type(node[_CONTENTS[kind]], space, where)}, node, *_RESERVED
         )
 
     def _definition(self, node: dict[str, Any], outer: str, where: str) -> dict[str, Any]:
@@ -68,7 +81,7 @@ class AvroDocument:
         form = self._definitions[full] = {"type": kind, "name": name}
         if space != outer:
             form["namespace"] = space
-        if node.get("doc") is not None:
+        if isinstance(node.get("doc"), str):
             form["doc"] = node["doc"]
         if kind == "fixed":
             form["size"] = node["size"]
@@ -80,22 +93,36 @@ class AvroDocument:
             fields = _list_of(dict, node, "fields", full)
             self._check_names([field.get("name") for field in fields], full)
             form["fields"] = [self._field(field, space, f"{full}.{field['name']}") for field in fields]
-        self._with_attributes(form, node, "namespace", "doc", "aliases")
+        lacks_default = kind == "enum" and not isinstance(node.get("default"), str)
+        self._with_attributes(form, node, *_RESERVED, *(["default"] if lacks_default else []))
         if aliases := _list_of(str, node, "aliases", full):
-            form["aliases"] = self._order(_relative(_qualified(alias, space), space) for alias in aliases)
+            form["aliases"] = self._order(
+                dict.fromkeys(_relative(_qualified(alias, space), space) for alias in aliases)
+            )
         return form
 
     def _field(self, node: dict[str, Any], space: str, where: str) -> dict[str, Any]:
         form = {"name": node["name"], "type": self._type(node.get("type"), space, where)}
-        if node.get("doc") is not None:
+        if isinstance(node.get("doc"), str):
             form["doc"] = node["doc"]
         if "default" in node:
-            form["default"] = node["default"]
+            form["default"] = self._default(node["default"], form["type"], where)
         if (order := str(node.get("order", "ascending")).lower()) != "ascending":
             form["order"] = order
         if aliases := _list_of(str, node, "aliases", where):
-            form["aliases"] = self._order(aliases)
+            form["aliases"] = self._order(dict.fromkeys(aliases))
         return self._with_attributes(form, node, "doc", "order", "aliases")
+
+    def _default(self, value: Any, form: Any, where: str) -> Any:
+        """Return a field's default. Java reads a string as a number if the field is a float or a double."""
+        kind = form["type"] if isinstance(form, dict) else form
+        if kind not in ("float", "double") or not isinstance(value, str) or value in _NOT_FINITE:
+            return value
+        if (found := _DOUBLE.fullmatch(value)) and math.isfinite(float(found[1])):
+            return json_text.number(found[1])
+        if self._is_strict:
+            raise InvalidSchema(f"{where}: the default {value!r} is not a number")
+        return value
 
     def _with_attributes(self, form: dict[str, Any], node: dict[str, Any], *omitted: str) -> dict[str, Any]:
         """Add the node's remaining attributes to the form."""
@@ -122,6 +149,65 @@ class AvroDocument:
             raise InvalidSchema(f"{where}: the type {name} is not defined earlier in the schema, or in a reference")
         return full
 
+    def definition(self, form: Any, space: str) -> tuple[Any, str]:
+        """Return what a form in the namespace `space` is or names, and the full name of that type, if it has one."""
+        if isinstance(form, dict):
+            return form, _qualified(form["name"], form.get("namespace", space)) if form["type"] in _NAMED else ""
+        if isinstance(form, list) or form in PRIMITIVE_TYPES:
+            return (form if isinstance(form, list) else {"type": form}), ""
+        full = self._resolve(form, space, "the schema")
+        return self._definitions[full], full
+
+    def resolved(self) -> Any:
+        """Return the form in which the types of references are defined where they first occur, as Java prints a class's."""
+        return self._written_out(self.form, "", set())
+
+    def _written_out(self, form: Any, space: str, defined: set[str]) -> Any:
+        if isinstance(form, list):
+            return [self._written_out(branch, space, defined) for branch in form]
+        definition, full = self.definition(form, space)
+        if not full:
+            inner = _CONTENTS.get(definition["type"])
+            return form if inner is None else form | {inner: self._written_out(form[inner], space, defined)}
+        if full in defined:
+            return _relative(full, space)
+        defined.add(full)
+        own = full.rpartition(".")[0]
+        result = {
+            "type": definition["type"],
+            "name": definition["name"],
+            **({} if own == space else {"namespace": own}),
+        }
+        result |= {key: value for key, value in definition.items() if key != "namespace"}
+        if "fields" in result:
+            result["fields"] = [
+                each | {"type": self._written_out(each["type"], own, defined)} for each in result["fields"]
+            ]
+        return result
+
+    def _is_valid_default(self, value: Any, form: Any, space: str) -> bool:
+        """Return whether Java can read a default as a value of this type. It may fit any branch of a union."""
+        if isinstance(form, list):
+            return any(self._is_valid_default(value, branch, space) for branch in form)
+        definition, full = self.definition(form, space)
+        kind = definition["type"]
+        if not isinstance(value, _DEFAULT_TYPES[kind]) or isinstance(value, bool) != (kind == "boolean"):
+            return kind in ("float", "double") and value in _NOT_FINITE
+        if kind in ("array", "map"):
+            items = value if kind == "array" else value.values()
+            return all(self._is_valid_default(item, definition[_CONTENTS[kind]], space) for item in items)
+        if kind in ("record", "error"):
+            return all(
+                (each["name"] in value or "default" in each)
+                and self._is_valid_default(
+                    value.get(each["name"], each.get("default")), each["type"], full.rpartition(".")[0]
+                )
+                for each in definition["fields"]
+            )
+        if kind == "enum":
+            return value in definition["symbols"]
+        return kind not in _INTEGER_BITS or -(1 << _INTEGER_BITS[kind]) <= value < 1 << _INTEGER_BITS[kind]
+
     def build(self) -> Schema:
         """Return the library's schema, which validates the rest.
 
@@ -146,11 +232,12 @@ class AvroDocument:
 
     def _built(self, field: dict[str, Any], space: str, where: str, names: Names) -> Field:
         kind, aliases = self._by_name(field["type"], space, where), {"aliases": field.get("aliases", ())}
+        has_default = "default" in field and self._is_valid_default(field["default"], field["type"], space)
         with _located(where):
             return Field(
                 kind,
                 field["name"],
-                "default" in field,
+                has_default,
                 None,
                 field.get("order"),
                 names,

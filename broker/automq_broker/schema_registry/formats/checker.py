@@ -2,7 +2,7 @@
 
 import asyncio
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Concatenate, Final, ParamSpec, TypeVar, cast
 
 from automq_broker.adapters.process.worker_process import HelperProcess
@@ -13,7 +13,6 @@ from automq_broker.schema_registry.formats.model import (
     CheckerUnavailable,
     LimitExceeded,
     Parsed,
-    SchemaType,
     Source,
 )
 
@@ -59,7 +58,7 @@ class Checker:
         _check_size(source)
         return await self._call(Child.parse, source)
 
-    async def incompatibilities(self, reader: Source, writer: Source) -> list[str]:
+    async def incompatibilities(self, reader: Source, writer: Source, *, is_lenient: bool = False) -> list[str]:
         """Return why `reader` cannot read data written with `writer`, or an empty list if it can.
 
         For BACKWARD the new schema is the reader, and for FORWARD it is the writer.
@@ -68,12 +67,19 @@ class Checker:
             return [f"the reader's schema type is {reader.type}, but the writer's is {writer.type}"]
         _check_size(reader)
         _check_size(writer)
-        return await self._call(Child.incompatibilities, reader, writer)
+        return await self._call(Child.incompatibilities, reader, writer, is_lenient)
+
+    async def table_conflicts(self, new: Source, earlier: Sequence[Source]) -> list[str]:
+        """Return why a schema's records would halt a table. Each column is as in the first earlier schema that has it."""
+        return await self._call(Child.table_conflicts, new, earlier)
+
+    async def resolved(self, source: Source) -> str:
+        """Return an Avro schema with the types of its references written out."""
+        _check_size(source)
+        return await self._call(Child.resolved, source)
 
     async def serialized(self, source: Source) -> str:
-        """Return a schema for `format=serialized`: a Protobuf schema's descriptor in base64, or another schema's text."""
-        if source.type != SchemaType.PROTOBUF:
-            return source.text
+        """Return a Protobuf schema's descriptor in base64."""
         _check_size(source)
         return await self._call(Child.serialized, source)
 

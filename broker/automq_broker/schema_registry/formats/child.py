@@ -8,11 +8,19 @@ import importlib
 import resource
 import signal
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, cast
 
-from automq_broker.schema_registry.formats import model
-from automq_broker.schema_registry.formats.model import Format, InvalidSchema, LimitExceeded, Parsed, SchemaType, Source
+from automq_broker.schema_registry.formats import model, table_columns
+from automq_broker.schema_registry.formats.model import (
+    Columns,
+    Format,
+    InvalidSchema,
+    LimitExceeded,
+    Parsed,
+    SchemaType,
+    Source,
+)
 
 _MODULES: Final = {SchemaType.AVRO: "avro", SchemaType.PROTOBUF: "protobuf", SchemaType.JSON: "json_schema"}
 _MESSAGES_MAX: Final = 20
@@ -41,15 +49,33 @@ class Child:
         with _reporting_limits():
             return _format(source.type).parse(source)
 
-    def incompatibilities(self, reader: Source, writer: Source) -> list[str]:
+    def incompatibilities(self, reader: Source, writer: Source, is_lenient: bool) -> list[str]:
         with _reporting_limits():
-            found = _format(reader.type).incompatibilities(reader, writer)
-        shown = [message[:_MESSAGE_LENGTH_MAX] for message in found[:_MESSAGES_MAX]]
-        return shown if len(found) == len(shown) else [*shown, f"and {len(found) - len(shown)} more"]
+            found = _format(reader.type).incompatibilities(reader, writer, is_lenient)
+        return _shortened(found)
+
+    def table_conflicts(self, new: Source, earlier: Sequence[Source]) -> list[str]:
+        with _reporting_limits():
+            columns, existing = _format(new.type).columns(new), Columns()
+            for source in earlier:
+                with contextlib.suppress(InvalidSchema):  # then it has no columns
+                    existing = _format(source.type).columns(source) | existing
+                if columns.keys() <= existing.keys():
+                    break
+            return _shortened(list(table_columns.conflicts(existing, columns, is_json=new.type is SchemaType.JSON)))
+
+    def resolved(self, source: Source) -> str:
+        with _reporting_limits():
+            return cast("str", importlib.import_module(f"{__package__}.avro").resolved(source))
 
     def serialized(self, source: Source) -> str:
         with _reporting_limits():
             return cast("str", importlib.import_module(f"{__package__}.protobuf").serialized(source))
+
+
+def _shortened(messages: list[str]) -> list[str]:
+    shown = [message[:_MESSAGE_LENGTH_MAX] for message in messages[:_MESSAGES_MAX]]
+    return shown if len(messages) == len(shown) else [*shown, f"and {len(messages) - len(shown)} more"]
 
 
 def _format(schema_type: SchemaType) -> Format:

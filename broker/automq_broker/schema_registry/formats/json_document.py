@@ -1,5 +1,6 @@
 """Reads a JSON schema with its references, and resolves `$ref` among them. It reads no file and no address."""
 
+import re
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
@@ -20,6 +21,8 @@ _DRAFTS: Final = {
     "2020-12": Draft202012Validator,
 }
 _REFERENCES: Final = ("$ref", "$dynamicRef", "$recursiveRef")
+_ATOM: Final = re.compile(r"\\Q.*?(?:\\E|\Z)|\\[pPx]\{[^}]*+\}|\\.|\[\^?+\]?+(?:\\.|[^\]\\])*+\]", re.DOTALL)
+_GROUP: Final = re.compile(r"\(\?(?:P?<\w+>|<?[=!]|[>:]|[a-zA-Z-]+:?)")
 _SPECIFICATIONS: Final = {draft: specification_with(draft.META_SCHEMA["$schema"]) for draft in _DRAFTS.values()}
 
 
@@ -100,8 +103,19 @@ def validate(document: Any, source: Source) -> None:
         node = pending.pop()
         if isinstance(node.schema, dict) and id(node.schema) not in seen:
             seen.add(id(node.schema))
+            _check_patterns(node.schema)
             pending += node.targets()
             pending += map(node.child, _SPECIFICATIONS[node.draft].subresources_of(node.schema))
+
+
+def _check_patterns(schema: dict[str, Any]) -> None:
+    """Refuse a pattern that Java cannot compile. Only its structure counts, because Java has more escapes than Python."""
+    for pattern in (schema.get("pattern"), *schema.get("patternProperties", ())):
+        if isinstance(pattern, str):
+            try:
+                re.compile(_GROUP.sub("(", _ATOM.sub("x", pattern)))
+            except re.error as error:
+                raise InvalidSchema(f"the pattern {pattern} is invalid: {error.msg}") from None
 
 
 def _draft(schema: Any, default: Any) -> Any:

@@ -7,6 +7,7 @@ matching branch, and `format` is an annotation.
 """
 
 import itertools
+import math
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
@@ -40,9 +41,13 @@ _UNDECIDED: Final = "compatibility cannot be decided, because"
 
 
 class Comparison:
-    """One comparison of two schemas. A writer is a list of schemas that all apply to the same value."""
+    """One comparison of two schemas. A writer is a list of schemas that all apply to the same value.
 
-    def __init__(self) -> None:
+    A lenient comparison ignores additional properties, and so each property that only one of the schemas names.
+    """
+
+    def __init__(self, *, is_lenient: bool) -> None:
+        self._is_lenient = is_lenient
         self._failed: dict[object, list[Problem]] = {}
         self._assumed: dict[object, None] = {}
 
@@ -117,6 +122,8 @@ class Comparison:
     def _properties(self, reader: Node, writer: list[Node]) -> Iterator[Problem]:
         declared = dict.fromkeys(name for node in writer for name in node.keywords.get("properties", ()))
         for name in {**declared, **reader.keywords.get("properties", {})}:
+            if self._is_lenient and not (name in declared and name in reader.keywords.get("properties", ())):
+                continue
             reading = property_schemas(reader, name)
             writing = [schema for node in writer for schema in property_schemas(node, name)]
             if not (problems := self._below(f".{name}", reading, writing)):
@@ -138,6 +145,8 @@ class Comparison:
         """Check the properties that neither schema names. Two different patterns may match the same name."""
         own = other_properties(reader)
         for pattern, schema in own.items():
+            if self._is_lenient and pattern is None:
+                continue
             attempts = []
             for others in [other_properties(node) for node in writer] or [{None: reader.child(True)}]:
                 if pattern is None:
@@ -209,11 +218,11 @@ class Comparison:
                     problems = self.check(outcome, [*writer, *known, *_subschemas(same, name)], split)
                     yield from ((path, f'{reason} (in the reader\'s "{name}")') for path, reason in problems)
         for wanted in _subschemas([reader], "contains"):
-            counts = [keywords.get(name) for name in ("minContains", "maxContains")]
             same = [
                 node
                 for node in writer
-                if counts == [node.keywords.get("minContains"), node.keywords.get("maxContains")]
+                if keywords.get("minContains", 1) <= node.keywords.get("minContains", 1)
+                and keywords.get("maxContains", math.inf) >= node.keywords.get("maxContains", math.inf)
             ]
             if not any(self._is_same(wanted, other) for other in _subschemas(same, "contains")):
                 yield "", f"{_UNDECIDED} the reader's \"contains\" differs from the writer's"

@@ -1,12 +1,13 @@
 """JSON schemas: their forms, and their compatibility."""
 
+import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from automq_broker.schema_registry.formats import json_text
+from automq_broker.schema_registry.formats import json_text, table_columns
 from automq_broker.schema_registry.formats.json_document import root_of, validate
 from automq_broker.schema_registry.formats.json_rules import Comparison
-from automq_broker.schema_registry.formats.model import InvalidSchema, Parsed, Source
+from automq_broker.schema_registry.formats.model import Columns, InvalidSchema, Parsed, Source, last_words
 
 
 def parse(source: Source) -> Parsed:
@@ -16,17 +17,26 @@ def parse(source: Source) -> Parsed:
         with _reporting_malformed():
             validate(document, source)
     text, normal_text = json_text.dump(document), json_text.dump(document, sort_keys=True)
-    return Parsed(text, json_text.identity(document, sort_keys=False), normal_text, json_text.identity(document))
+    names = document.get("properties") if isinstance(document, dict) else None
+    words = last_words(names if isinstance(names, dict) else ())
+    return Parsed(text, json_text.identity(document, sort_keys=False), normal_text, json_text.identity(document), words)
 
 
-def incompatibilities(reader: Source, writer: Source) -> list[str]:
+def columns(source: Source) -> Columns:
+    """See model.Format."""
+    with _reporting_malformed():
+        references = {name: json.loads(text) for name, text in source.references.items()}
+        return table_columns.of_json(json.loads(source.text), references)
+
+
+def incompatibilities(reader: Source, writer: Source, is_lenient: bool = False, /) -> list[str]:
     """See model.Format."""
     reading, writing = json_text.load(reader.text), json_text.load(writer.text)
     if reader.references == writer.references and json_text.identity(reading) == json_text.identity(writing):
         return []
     try:
         with _reporting_malformed():
-            problems = Comparison().check(root_of(reading, reader), [root_of(writing, writer)])
+            problems = Comparison(is_lenient=is_lenient).check(root_of(reading, reader), [root_of(writing, writer)])
     except InvalidSchema as error:
         return [f"$: compatibility cannot be decided, because {error}"]
     return [f"${path}: {reason}" for path, reason in problems]

@@ -2,6 +2,7 @@
 
 import json
 import re
+from collections.abc import Callable
 from decimal import MAX_PREC, Context, Decimal
 from typing import Any, Final
 
@@ -50,20 +51,26 @@ def _children(node: Any) -> Any:
 
 def dump(document: Any, *, sort_keys: bool = False) -> str:
     """Return compact JSON text. Unpaired surrogates are escaped, so that the text can be encoded as UTF-8."""
-    return _text(document, sort_keys, False).encode(errors="backslashreplace").decode()
+    return _text(document, sort_keys, lambda number: number.text).encode(errors="backslashreplace").decode()
 
 
-def identity(document: Any, *, sort_keys: bool = True) -> bytes:
-    """Return a digest that ignores the spelling of numbers, and by default the order of keys."""
-    return digest(_text(document, sort_keys, True))
+def identity(document: Any, *, sort_keys: bool = True, rounds: bool = False) -> bytes:
+    """Return a digest that ignores the spelling of numbers, and by default the order of keys.
+
+    With `rounds`, it also ignores the digits of fractions that a double cannot hold.
+    """
+    return digest(_text(document, sort_keys, float.hex if rounds else lambda number: f"{number.exact:e}"))
 
 
-def _text(node: Any, sort_keys: bool, by_value: bool) -> str:
+def number(text: str) -> float:
+    """Return a document's number for the text of a finite double."""
+    return _Number(repr(float(text)))
+
+
+def _text(node: Any, sort_keys: bool, spell: Callable[[_Number], str]) -> str:
     if isinstance(node, dict):
         keys = sorted(node) if sort_keys else node
-        return "{" + ",".join([f"{_encode(key)}:{_text(node[key], sort_keys, by_value)}" for key in keys]) + "}"
+        return "{" + ",".join([f"{_encode(key)}:{_text(node[key], sort_keys, spell)}" for key in keys]) + "}"
     if isinstance(node, list):
-        return "[" + ",".join([_text(item, sort_keys, by_value) for item in node]) + "]"
-    if isinstance(node, _Number):
-        return f"{node.exact:e}" if by_value else node.text
-    return _encode(node)
+        return "[" + ",".join([_text(item, sort_keys, spell) for item in node]) + "]"
+    return spell(node) if isinstance(node, _Number) else _encode(node)

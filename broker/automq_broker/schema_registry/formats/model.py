@@ -1,7 +1,7 @@
 """The types, errors and limits that the schema formats share."""
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple, Protocol
@@ -20,6 +20,15 @@ CPU_MAX_S: Final = 10.0
 """The CPU time to parse one schema, or to compare two."""
 MEMORY_BYTES_MAX: Final = 256 << 20
 """The memory of the child process."""
+_WORDS_MAX: Final = 32
+
+Columns = dict[tuple[str, ...], str]
+"""The type of each column, by the path of its field, that a schema's records have in an Iceberg table.
+
+A type is `struct`, `list`, `map<KEY>`, `decimal(SCALE)`, the name of another of Iceberg's types, or ANY_TYPE.
+"""
+ANY_TYPE: Final = ""
+"""The type of a field that the table adapts to its column, such as a union."""
 
 
 class SchemaType(StrEnum):
@@ -67,16 +76,30 @@ class Parsed(NamedTuple):
     identity: bytes
     normal_text: str
     normal_identity: bytes
+    words: tuple[str, ...]
+    """Some words that occur in the text of every equal schema. Texts without them need not be parsed to find one."""
 
 
 class Format(Protocol):
-    """The functions of a format's module. Both raise InvalidSchema."""
+    """The functions of a format's module. They raise InvalidSchema."""
 
     def parse(self, source: Source) -> Parsed:
         """Validate a schema, and return its forms."""
 
-    def incompatibilities(self, reader: Source, writer: Source) -> list[str]:
-        """Return why `reader` cannot read data written with `writer`. Each message names a field and a reason."""
+    def incompatibilities(self, reader: Source, writer: Source, is_lenient: bool = False, /) -> list[str]:
+        """Return why `reader` cannot read data written with `writer`. Each message names a field and a reason.
+
+        `is_lenient` is the compatibility policy LENIENT, which only JSON Schema has.
+        """
+
+    def columns(self, source: Source) -> Columns:
+        """Return the columns of a valid schema."""
+
+
+def last_words(names: Iterable[str]) -> tuple[str, ...]:
+    """Return `Parsed.words` for these names. The last come first, because a new version usually adds fields at its end."""
+    plain = [each for each in names if each.isascii() and each.isidentifier()]  # they are never escaped
+    return tuple(reversed(plain[-_WORDS_MAX:]))
 
 
 def digest(content: str | bytes) -> bytes:

@@ -3,6 +3,7 @@
 Exporters, associations and encryption keys have no routes. Clients recognise a registry without them by the 404.
 """
 
+import importlib.metadata
 import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -33,7 +34,12 @@ _ROW_COST: Final = 5
 _BYTES_PER_COST: Final = 100
 
 _ROUTES: Final[dict[tuple[str, ...], dict[str, Handler]]] = {}
-_CONSTANTS: Final[dict[str, object]] = {"": {}, "contexts": ["."], "schemas/types": ["JSON", "PROTOBUF", "AVRO"]}
+_CONSTANTS: Final[dict[str, object]] = {
+    "": {},
+    "contexts": ["."],
+    "schemas/types": ["JSON", "PROTOBUF", "AVRO"],
+    "v1/metadata/version": {"version": importlib.metadata.version("automq"), "commitId": ""},
+}
 
 
 def _route(method: str, *paths: str) -> Callable[[Handler], Handler]:
@@ -48,9 +54,10 @@ def _route(method: str, *paths: str) -> Callable[[Handler], Handler]:
 def _segments(request: Request) -> list[str]:
     """Return the decoded segments of the path. It is split first, because a subject may contain an encoded slash."""
     try:
-        return [unquote(each, errors="strict") for each in request.target.partition("?")[0].split("/") if each]
+        found = [unquote(each, errors="strict") for each in request.target.partition("?")[0].split("/") if each]
     except UnicodeDecodeError:
         raise HttpError(HTTPStatus.BAD_REQUEST, "The path is not percent-encoded UTF-8") from None
+    return found[2:] if found[:2] in (["contexts", "."], ["contexts", ":.:"]) else found
 
 
 def _resolve(request: Request) -> tuple[Handler, Arguments]:
@@ -99,6 +106,11 @@ class Api:
             return error_response(error.code, error.message)
         return result if isinstance(result, Response) else Response(HTTPStatus.OK, encode(result))
 
+    @_route("GET", "/v1/metadata/id")
+    async def _cluster_id(self, _given: Arguments) -> object:
+        clusters = {"kafka-cluster": self._registry.cluster_id, "schema-registry-cluster": "schema-registry"}
+        return {"scope": {"path": [], "clusters": clusters}, "id": ""}
+
     # --- schemas ------------------------------------------------------------------------------------------------
 
     @_route("GET", "/schemas")
@@ -109,7 +121,9 @@ class Api:
     @_route("GET", "/schemas/ids/{id}", "/schemas/guids/{guid}")
     async def _schema(self, given: Arguments) -> object:
         uses = await self._uses(given)
-        body = _schema_json(await self._formatted(given, uses[0].schema)) | {"guid": uses[0].guid}
+        body = _schema_json(await self._formatted(given, uses[0].schema)) | {
+            "guid": given.path.get("guid", uses[0].guid)
+        }
         return Response(HTTPStatus.OK, encode(body), tuple({each.subject for each in uses[:_CACHED_SUBJECTS_MAX]}))
 
     @_route("GET", "/schemas/ids/{id}/schema")
@@ -151,7 +165,10 @@ class Api:
 
     @_route("GET", "/subjects/{subject}/versions")
     async def _versions(self, given: Arguments) -> object:
-        return given.page(await self._registry.versions(self._subject(given), given.show))
+        subject = self._subject(given)
+        if given.flag("deletedAsNegative"):
+            return given.page(await self._registry.signed_versions(subject))
+        return given.page(await self._registry.versions(subject, given.show))
 
     @_route("GET", "/subjects/{subject}/versions/{version}")
     async def _version(self, given: Arguments) -> object:
@@ -181,7 +198,7 @@ class Api:
         """Serve the validation of records on other brokers. Confluent's API has no such route."""
         if given.caller != BROKER:
             raise HttpError(HTTPStatus.NOT_FOUND, "HTTP 404 Not Found")
-        return await _listing(list((await self._registry.ids_of(given.subject)).items()), list)
+        return await _listing(await self._registry.ids_of(given.subject), list)
 
     @_route("POST", "/subjects/{subject}")
     async def _lookup(self, given: Arguments) -> object:
@@ -191,12 +208,15 @@ class Api:
 
     @_route("POST", "/subjects/{subject}/versions")
     async def _register(self, given: Arguments) -> object:
-        subject, schema = self._subject(given, Operation.WRITE), self._given_schema(given)
-        if (schema_id := given.imported("id")) is not None:  # all subjects share the ids
+        subject, number, latest = self._subject(given, Operation.WRITE), given.wanted_version, None
+        if not given.body.get("schema"):
+            latest = await self._registry.latest_schema(subject)
+        schema = self._given_schema(given, latest)
+        if (schema_id := given.imported_id) is not None:  # all subjects share the ids
             self._rights.require_cluster(given.caller)
         started_ms = self._now_ms()
         found = await self._registry.register(
-            subject, schema, normalize=given.flag("normalize"), schema_id=schema_id, number=given.imported("version")
+            subject, schema, normalize=given.flag("normalize"), schema_id=schema_id, number=number
         )
         if (found.timestamp_ms or 0) >= started_ms:  # every producer registers its schema again when it starts
             _log_change(given, "schema registered", version=found.version, schema_id=found.id)
@@ -208,7 +228,14 @@ class Api:
     async def _test_compatibility(self, given: Arguments) -> object:
         subject, schema = self._subject(given), self._given_schema(given)
         number = given.version if "version" in given.path else None
-        messages = await self._registry.incompatibilities(subject, schema, number, normalize=given.flag("normalize"))
+        try:
+            messages = await self._registry.incompatibilities(
+                subject, schema, number, normalize=given.flag("normalize")
+            )
+        except RegistryError as error:
+            if error.code is not Code.INVALID_SCHEMA or not given.flag("verbose"):
+                raise
+            messages = [error.message]
         return {"is_compatible": not messages} | ({"messages": messages} if given.flag("verbose") else {})
 
     @_route("DELETE", "/subjects/{subject}")
@@ -236,7 +263,9 @@ class Api:
     async def _set_config(self, given: Arguments) -> object:
         scope, change = self._scope_to_change(given), given.config()
         await self._registry.set_config(scope, change)
-        _log_change(given, "schema config changed", compatibility=change.level, normalize=change.normalize)
+        _log_change(
+            given, "schema config changed", compatibility=change.level, normalize=change.normalize, **change.others
+        )
         return _config_json(change, "compatibility")
 
     @_route("DELETE", "/config", "/config/{subject}")
@@ -280,9 +309,9 @@ class Api:
             return None
         return self._subject(given, Operation.ALTER_CONFIGS)
 
-    def _given_schema(self, given: Arguments) -> Schema:
+    def _given_schema(self, given: Arguments, latest: Schema | None = None) -> Schema:
         """Return the body's schema. The caller must be able to read its references, which error messages may quote."""
-        schema = given.schema()
+        schema = given.schema(latest)
         for reference in schema.references:
             self._rights.require(given.caller, Operation.DESCRIBE, reference.subject)
         return schema
@@ -299,9 +328,7 @@ class Api:
         return await run_sliced(steps(), Priority.HIGH)
 
     async def _formatted(self, given: Arguments, schema: Schema) -> Schema:
-        if given.text("format").lower() != "serialized":
-            return schema
-        return schema.with_text(await self._registry.serialized(schema))
+        return await self._registry.formatted(schema, given.format)
 
     async def _formatted_version(self, given: Arguments, version: Version) -> object:
         return _version_json(version._replace(schema=await self._formatted(given, version.schema)))

@@ -9,8 +9,19 @@ from typing import Any, Final, NoReturn, TypeVar
 from urllib.parse import parse_qs
 
 from automq_broker.schema_registry.rest.messages import HttpError, Request
+from automq_broker.schema_registry.store import extras
 from automq_broker.schema_registry.store.errors import Code
-from automq_broker.schema_registry.store.model import LATEST, Config, Level, Mode, Reference, Schema, Show
+from automq_broker.schema_registry.store.model import (
+    LATEST,
+    POLICY,
+    Config,
+    Format,
+    Level,
+    Mode,
+    Reference,
+    Schema,
+    Show,
+)
 
 T = TypeVar("T")
 
@@ -20,6 +31,9 @@ _STRUCTURE_BYTES_MAX: Final = 64 << 10
 """The most bytes of a body outside its strings. They decide how long parsing blocks the event loop."""
 _EXTRAS_BYTES_MAX: Final = 64 << 10
 _ALL_CONTEXTS: Final = re.compile(r"\A:[*.]:")
+_DEFAULT_CONTEXT: Final = ":.:"
+_BASE64: Final = re.compile(r"[A-Za-z0-9+/]+={0,2}")
+_POLICIES: Final = ("STRICT", "LENIENT")
 _UNSUPPORTED_CONFIGS: Final = (
     "alias",
     "compatibilityGroup",
@@ -45,12 +59,14 @@ class Arguments:
     @property
     def subject(self) -> str:
         """The subject in the path."""
-        return self.path["subject"]
+        if self.path["subject"] == _DEFAULT_CONTEXT:
+            raise HttpError(Code.INVALID_SUBJECT, "The subject is empty")
+        return self.path["subject"].removeprefix(_DEFAULT_CONTEXT)
 
     @property
     def scope(self) -> str | None:
         """The subject of a config or a mode, or None for the global one."""
-        return self.path.get("subject")
+        return None if self.path.get("subject", _DEFAULT_CONTEXT) == _DEFAULT_CONTEXT else self.subject
 
     @property
     def version(self) -> int:
@@ -118,22 +134,38 @@ class Arguments:
             raise HttpError(HTTPStatus.BAD_REQUEST, "The body must be a JSON object")
         return found
 
-    def schema(self) -> Schema:
-        """Return the schema in the body."""
+    def schema(self, latest: Schema | None = None) -> Schema:
+        """Return the schema in the body. If that has only metadata or rules, they replace those of `latest`."""
         body = self.body
-        if not (text := _field(body, "schema", str)):
-            raise HttpError(Code.INVALID_SCHEMA, 'Empty schema; send it as a string in the field "schema"')
         references = tuple(map(_reference, _field(body, "references", list) or ()))
-        extras = {name: value for name in ("metadata", "ruleSet") if (value := _field(body, name, dict)) is not None}
-        encoded = json.dumps(extras, separators=(",", ":"), sort_keys=True) if extras else ""
+        encoded = extras.encoded({name: _field(body, name, dict) for name in extras.NAMES})
         if len(encoded) > _EXTRAS_BYTES_MAX:
             raise HttpError(Code.SCHEMA_TOO_LARGE, f"metadata and ruleSet have more than {_EXTRAS_BYTES_MAX} bytes")
-        return Schema(_field(body, "schemaType", str) or "AVRO", text, references, encoded)
+        if text := _field(body, "schema", str):
+            return Schema(_field(body, "schemaType", str) or "AVRO", text, references, encoded)
+        if latest is None or not encoded:
+            raise HttpError(Code.INVALID_SCHEMA, 'Empty schema; send it as a string in the field "schema"')
+        return latest.with_extras(encoded)
 
-    def imported(self, name: str) -> int | None:
-        """Return the `id` or `version` in the body, or None. Clients send 0 or -1 for none."""
-        number = _field(self.body, name, int)
+    @property
+    def format(self) -> Format:
+        """The format in which to return a schema. Clients that send a descriptor cache the response as a descriptor."""
+        if (word := self.text("format").lower()) in (Format.RESOLVED, Format.SERIALIZED):
+            return Format(word)
+        sends_descriptor = self._body and _BASE64.fullmatch(_field(self.body, "schema", str) or "")
+        return Format.SERIALIZED if sends_descriptor else Format.DEFAULT
+
+    @property
+    def imported_id(self) -> int | None:
+        """The `id` in the body, or None. Clients send 0 or -1 for none."""
+        number = _field(self.body, "id", int)
         return number if number is not None and number > 0 else None
+
+    @property
+    def wanted_version(self) -> int | None:
+        """The `version` in the body, which may be LATEST, or None. Clients send 0 for none."""
+        number = _field(self.body, "version", int)
+        return number if number is not None and (number > 0 or number == LATEST) else None
 
     def config(self) -> Config:
         """Return the change of a config in the body."""
@@ -142,11 +174,16 @@ class Arguments:
                 raise HttpError(Code.OPERATION_NOT_PERMITTED, f"This registry does not support the config {name}")
         word = _field(self.body, "compatibility", str) or _field(self.body, "compatibilityLevel", str)
         normalize = _field(self.body, "normalize", bool)
-        if word is None and normalize is not None:
-            return Config(normalize=normalize)
+        others = {POLICY: policy.upper()} if (policy := _field(self.body, POLICY, str)) is not None else {}
+        if others and others[POLICY] not in _POLICIES:
+            raise HttpError(
+                Code.INVALID_LEVEL, f"Invalid compatibility policy. Valid values are {', '.join(_POLICIES)}"
+            )
+        if word is None and (normalize is not None or others):
+            return Config(None, normalize, others)
         if (level := Level.__members__.get((word or "").upper())) is None:
             raise HttpError(Code.INVALID_LEVEL, f"Invalid compatibility level. Valid values are {', '.join(Level)}")
-        return Config(level, normalize)
+        return Config(level, normalize, others)
 
     def mode(self) -> Mode:
         """Return the mode in the body."""
@@ -190,4 +227,4 @@ def _reference(given: object) -> Reference:
     name, subject, version = _field(fields, "name", str), _field(fields, "subject", str), _field(fields, "version", int)
     if not name or not subject or version is None:
         raise HttpError(Code.INVALID_SCHEMA, "Each reference needs a name, a subject and a version")
-    return Reference(name, subject, version)
+    return Reference(name, subject.removeprefix(_DEFAULT_CONTEXT), version)

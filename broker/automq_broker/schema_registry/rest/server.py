@@ -16,7 +16,6 @@ from automq_broker.network.limits.login_scheduler import LoginScheduler
 from automq_broker.schema_registry.rest.logins import HttpLogins
 from automq_broker.schema_registry.rest.messages import Caller, HttpError, Request, Response
 
-CONNECTIONS_MAX: Final = 1000
 BODY_BYTES_MAX: Final = 3 << 20
 """A schema of the maximum size fits even if JSON escapes triple it."""
 MEMORY_BYTES_MAX: Final = 64 << 20
@@ -62,6 +61,7 @@ class RestServer:
         self,
         listener: Listener,
         limits: Limits,
+        connections_max: int,
         scheduler: LoginScheduler,
         logins: HttpLogins | None,
         answer: Callable[[Request], Awaitable[Response]],
@@ -72,7 +72,7 @@ class RestServer:
         self._is_on_loopback = False
         self._own_names: Collection[str] = ()
         self._answer = answer
-        connections = Connections(listener, limits, scheduler, CONNECTIONS_MAX, grace_s=LOGIN_S)
+        connections = Connections(listener, limits, scheduler, connections_max, grace_s=LOGIN_S)
         self._http = HttpServer(connections, self._handle)
 
     def start(self, sock: socket.socket, own_names: Collection[str]) -> None:

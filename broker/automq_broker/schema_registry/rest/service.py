@@ -77,14 +77,14 @@ class RegistryService:
         except Unavailable as error:
             return error_response(Code.UNAVAILABLE, error.message)
 
-    async def ids_of(self, subject: str) -> dict[int, str]:
+    async def ids_of(self, subject: str) -> list[tuple[int, str]]:
         """Return the ids and GUIDs of all versions of a subject, in one attempt. Raises Unavailable."""
         target = f"/subjects/{quote(subject, safe='')}/ids"
         response = await self._attempt(Request(method="GET", target=target, caller=BROKER))
         found = json.loads(response.body)
         if response.status != HTTPStatus.OK:
             raise Unavailable(found["message"])
-        return dict(found)
+        return list(map(tuple, found))
 
     async def answer_peer(self, message: ReadSchemasRequest | SubmitSchemasRequest) -> Message:
         """Run a request that another broker has authenticated and forwarded. It is never forwarded again."""

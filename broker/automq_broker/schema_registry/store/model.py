@@ -10,6 +10,9 @@ import cramjam
 
 LATEST: Final = -1
 """The version number that stands for a subject's highest version."""
+VERSIONS_MAX: Final = 10_000
+"""The number of versions, including soft-deleted ones, at which a subject accepts no more."""
+POLICY: Final = "compatibilityPolicy"
 
 
 class Level(StrEnum):
@@ -32,6 +35,14 @@ class Mode(StrEnum):
     READONLY_OVERRIDE = "READONLY_OVERRIDE"
     """As the global mode, it also overrides the modes of subjects."""
     IMPORT = "IMPORT"
+
+
+class Format(StrEnum):
+    """A value of the query parameter `format`."""
+
+    DEFAULT = ""
+    RESOLVED = "resolved"
+    SERIALIZED = "serialized"
 
 
 class Show(Enum):
@@ -57,22 +68,30 @@ class Schema:
     type: str
     references: tuple[Reference, ...]
     extras: str
-    """The fields `metadata` and `ruleSet` as one compact JSON object, or "". They are stored, but never evaluated."""
-    _compressed: bytes
+    """The fields `metadata` and `ruleSet` as one compact JSON object, or "". See `extras`."""
+    compressed: bytes
     """The text. Uncompressed texts would be more than half of the registry's memory."""
 
     def __init__(self, type: str, text: str, references: tuple[Reference, ...] = (), extras: str = "") -> None:
         self.type, self.references, self.extras = sys.intern(type), references, extras
-        self._compressed = bytes(cramjam.snappy.compress_raw(text.encode(errors="surrogatepass")))
+        self.compressed = bytes(cramjam.snappy.compress_raw(text.encode(errors="surrogatepass")))
 
     @property
     def text(self) -> str:
         """The schema's text."""
-        return bytes(cramjam.snappy.decompress_raw(self._compressed)).decode(errors="surrogatepass")
+        return bytes(cramjam.snappy.decompress_raw(self.compressed)).decode(errors="surrogatepass")
 
     def with_text(self, text: str) -> "Schema":
         """Return this schema with another text."""
         return Schema(self.type, text, self.references, self.extras)
+
+    def with_extras(self, extras: str) -> "Schema":
+        """Return this schema with other metadata and rules."""
+        return Schema(self.type, self.text, self.references, extras)
+
+    def has_text_of(self, other: "Schema") -> bool:
+        """Whether two schemas differ at most in their metadata and rules."""
+        return self.compressed == other.compressed and (self.type, self.references) == (other.type, other.references)
 
 
 class Version(NamedTuple):
@@ -94,4 +113,9 @@ class Config:
     level: Level | None = None
     normalize: bool | None = None
     others: Mapping[str, Any] = field(default_factory=dict)
-    """Further JSON fields, which another registry stored. They have no effect."""
+    """Further JSON fields: POLICY, and those that another registry stored, which have no effect."""
+
+    @property
+    def is_lenient(self) -> bool:
+        """Whether JSON Schemas may gain and lose properties in any content model."""
+        return str(self.others.get(POLICY)).upper() == "LENIENT"

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from uuid import UUID
 
 from automq_broker.kernel.errors import Corrupt
+from automq_broker.schema_registry.store import extras
 from automq_broker.schema_registry.store.model import Config, Level, Mode, Reference, Schema, Version
 
 T = TypeVar("T")
@@ -16,7 +17,6 @@ T = TypeVar("T")
 Row = tuple[bytes, bytes | None]
 """An encoded key and value. None is a tombstone."""
 
-_EXTRAS: Final = ("metadata", "ruleSet")
 _ENCODER: Final = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False)
 
 
@@ -76,11 +76,28 @@ def is_in_context(subject: str | None) -> bool:
 
 
 def guid_of(schema: Schema, salt: str = "") -> str:
-    """Return a digest of a schema's text, references, metadata and rules, in the form of a UUID."""
+    """Return the GUID that Confluent's registry derives from a schema's text, references, metadata and rules."""
+    return _guid(schema, extras.hashed(schema.extras) + salt.encode())
+
+
+def guids_of(version: Version) -> tuple[str, ...]:
+    """Return the GUIDs by which records may name a version.
+
+    The GUID of a schema with extras has two formulas: Confluent's, and that of release 304ba549, which covered their JSON.
+    Versions that Confluent wrote, or that were imported, have had both. ORDER: that release validates only the last one.
+    """
+    schema = version.schema
+    if not schema.extras:
+        return (version.guid,)
+    both = guid_of(schema), _guid(schema, _utf8(schema.extras))
+    return both if version.guid in both else (*both, version.guid)
+
+
+def _guid(schema: Schema, end: bytes) -> str:
     digest = hashlib.md5(_utf8(schema.text), usedforsecurity=False)
     for name, subject, version in schema.references:
         digest.update(_utf8(name + subject) + version.to_bytes(4, "big", signed=True))
-    digest.update(_utf8(schema.extras + salt))
+    digest.update(end)
     return str(UUID(bytes=digest.digest()))
 
 
@@ -144,7 +161,6 @@ def _decode_value(key: Key, fields: dict[str, Any]) -> Value:
 def _decode_version(key: Key, fields: dict[str, Any]) -> Stored:
     take = fields.pop
     take("version", None)
-    extras = {name: found for name in _EXTRAS if (found := take(name, None)) is not None}
     schema = Schema(
         take("schemaType", None) or "AVRO",
         _typed(take("schema"), str),
@@ -152,7 +168,7 @@ def _decode_version(key: Key, fields: dict[str, Any]) -> Stored:
             Reference(_typed(each["name"], str), _typed(each["subject"], str), _typed(each["version"], int))
             for each in take("references", None) or ()
         ),
-        json.dumps(extras, separators=(",", ":"), sort_keys=True) if extras else "",
+        extras.encoded({name: take(name) for name in extras.NAMES if name in fields}),
     )
     guid = _typed(take("guid", None) or guid_of(schema), str)
     schema_id, is_deleted = _typed(take("id"), int), bool(take("deleted", False))

@@ -1,21 +1,34 @@
 """The operations of the schema registry, with the semantics of Confluent's REST API."""
 
 import re
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Container, Sequence
+from itertools import chain
 from typing import Final
 
 from automq_broker.concurrency.time_slicer import run_sliced
+from automq_broker.contract.schema_registry import WITH_RECORD_NAMES, is_record_subject
 from automq_broker.coordinators.groups import GroupCoordinators
 from automq_broker.engine.engine import Engine
-from automq_broker.kernel.steps import Steps
+from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.schema_registry.formats.checker import Checker
-from automq_broker.schema_registry.store import records
+from automq_broker.schema_registry.store import extras, records
 from automq_broker.schema_registry.store.errors import Code, RegistryError, Unavailable
 from automq_broker.schema_registry.store.leader import Leader, Writer
-from automq_broker.schema_registry.store.model import LATEST, Config, Mode, Schema, Show, Version
+from automq_broker.schema_registry.store.model import (
+    LATEST,
+    VERSIONS_MAX,
+    Config,
+    Format,
+    Level,
+    Mode,
+    Schema,
+    Show,
+    Version,
+)
 from automq_broker.schema_registry.store.records import Key, Kind, Row, Stored
-from automq_broker.schema_registry.store.rules import Candidate, Rules, exactly
+from automq_broker.schema_registry.store.rules import Candidate, Rules, exactly, needed_format
 from automq_broker.schema_registry.store.state import NUMBER_MAX, State
+from automq_broker.schema_registry.store.tables import halts_for_unfit_records
 
 _CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
@@ -32,6 +45,7 @@ class Registry:
         """Create it before the engine announces its partitions."""
         self._leader = Leader(engine, groups, after_load)
         self._checker = checker
+        self._metadata = engine.metadata
         self._clock = engine.outside.clock
         self.samples = self._leader.samples
         self.accept_loss = self._leader.accept_loss
@@ -41,6 +55,11 @@ class Registry:
     def leader(self) -> int | None:
         """The id of the broker that leads `_schemas`, or None."""
         return self._leader.node_id
+
+    @property
+    def cluster_id(self) -> str:
+        """The id of the Kafka cluster."""
+        return self._metadata.state.cluster_id
 
     # --- queries ---
 
@@ -60,6 +79,16 @@ class Registry:
     async def versions(self, subject: str, show: Show = Show.LIVE) -> list[int]:
         """Return a subject's version numbers."""
         return [each.version for each in (await self._leader.current()).existing_versions(subject, show)]
+
+    async def signed_versions(self, subject: str) -> list[int]:
+        """Return all of a subject's version numbers, the soft-deleted ones as negative numbers."""
+        versions = (await self._leader.current()).existing_versions(subject, Show.ALL)
+        return [-each.version if each.is_deleted else each.version for each in versions]
+
+    async def latest_schema(self, subject: str) -> Schema | None:
+        """Return the schema of a subject's highest live version, if it has one."""
+        versions = (await self._leader.current()).versions(subject)
+        return versions[-1].schema if versions else None
 
     async def version(self, subject: str, number: int, show: Show = Show.LIVE) -> Version:
         """Return one version, or the highest for LATEST."""
@@ -91,24 +120,29 @@ class Registry:
             {each.id for each in state.referrers(state.version(subject, number, Show.ALL)) if not each.is_deleted}
         )
 
-    async def ids_of(self, subject: str) -> dict[int, str]:
-        """Return the id and GUID of each version of a subject, including the soft-deleted ones."""
-        return {each.id: each.guid for each in (await self._leader.current()).versions(subject, Show.ALL)}
+    async def ids_of(self, subject: str) -> list[tuple[int, str]]:
+        """Return each id and GUID of a subject's versions, including the soft-deleted ones. See WITH_RECORD_NAMES."""
+        return await run_sliced(_ids(await self._leader.current(), subject))
 
-    async def serialized(self, schema: Schema) -> str:
-        """Return a stored schema for `format=serialized`."""
-        return await Rules(self._leader.cached() or await self._leader.current(), self._checker).serialized(schema)
+    async def formatted(self, schema: Schema, form: Format) -> Schema:
+        """Return a stored schema in a format. One that its type does not have is ignored."""
+        if (needed := needed_format(schema, form)) is None:
+            return schema
+        rules = Rules(self._leader.cached() or await self._leader.current(), self._checker)
+        return schema.with_text(await rules.formatted(schema, needed))
 
     async def lookup(self, subject: str, schema: Schema, *, normalize: bool = False, show: Show = Show.LIVE) -> Version:
-        """Return the subject's highest version that has this schema, apart from formatting."""
+        """Return the subject's highest version that has this schema. See Rules.equal."""
         state = await self._leader.current()
         versions, rules = state.existing_versions(subject, show), Rules(state, self._checker)
-        if found := exactly(schema, versions):
+        if found := exactly(schema, versions, inherits=True):
             return found
         candidate = await rules.candidate(subject, schema, normalize=normalize)
-        if (found := await rules.equal(candidate, versions)) is None:
+        if (found := await rules.equal(candidate, versions, inherits=True)) is None:
             candidate.check_valid()
-            raise RegistryError(Code.SCHEMA_NOT_FOUND, "Schema not found")
+            raise RegistryError(
+                Code.SCHEMA_NOT_FOUND, "Schema not found" + await _hint(rules, subject, schema, versions)
+            )
         return found
 
     async def incompatibilities(
@@ -116,12 +150,22 @@ class Registry:
     ) -> list[str]:
         """Return why a schema conflicts with one version, or without `number`, why it could not be registered."""
         state = await self._leader.current()
-        is_first = number == LATEST and not state.versions(subject)
-        only = None if number is None or is_first else state.version(subject, number)
+        if number not in (None, LATEST) and not state.versions(subject):
+            raise RegistryError(Code.VERSION_NOT_FOUND, f"Version {number} not found.")
+        only = state.version(subject, number) if number is not None and state.versions(subject) else None
         rules = Rules(state, self._checker)
         candidate = await rules.candidate(subject, schema, normalize=normalize)
         candidate.check_valid()
-        return await rules.incompatibilities(subject, candidate.schema, only)
+        reasons = await rules.incompatibilities(subject, candidate.schema, only)
+        if reasons or number not in (None, LATEST):
+            return reasons
+        return await self._table_conflicts(rules, state, subject, candidate.schema)
+
+    async def _table_conflicts(self, rules: Rules, state: State, subject: str, schema: Schema) -> list[str]:
+        if state.config(subject).level is Level.NONE or state.mode(subject) is Mode.IMPORT:
+            return []
+        has_table = await run_sliced(halts_for_unfit_records(self._metadata.state, subject))
+        return await rules.table_conflicts(subject, schema) if has_table else []
 
     # --- registration ---
 
@@ -136,29 +180,49 @@ class Registry:
     ) -> Version:
         """Add a version, unless the subject has a live one with this schema. `schema_id` needs the mode IMPORT.
 
-        Producers register their schema at every start, so finding it succeeds in every mode, and during a link.
+        Producers register their schema at every start, so finding it succeeds in every mode, and during a link. With the
+        number LATEST, only the highest version counts.
         """
         _check_subject(subject)
-        state = await self._leader.current()
-        if found := exactly(schema, _matching(state, subject, schema_id, number)):
+        state, inherits = await self._leader.current(), schema_id is None
+        if found := exactly(schema, _matching(state, subject, schema_id, number), inherits=inherits):
             return found
         rules = Rules(state, self._checker)
         candidate = await rules.candidate(subject, schema, normalize=normalize)
-        if found := await rules.equal(candidate, _matching(state, subject, schema_id, number)):
+        if found := await rules.equal(candidate, _matching(state, subject, schema_id, number), inherits=inherits):
             return found
         async with self._leader.writer() as writer:
             state, rules = writer.state, Rules(writer.state, self._checker)
-            if found := await rules.equal(candidate, _matching(state, subject, schema_id, number)):
+            if found := await rules.equal(candidate, _matching(state, subject, schema_id, number), inherits=inherits):
                 return found
             needed = Mode.READWRITE if schema_id is None else Mode.IMPORT
             if (mode := state.mode(subject)) is not needed:
                 raise _not_permitted(f"Subject {subject} is in {mode} mode, and this registration needs {needed}.")
-            number = _free_number(state, subject, number, is_import=schema_id is not None)
+            free = _free_number(state, subject, None if number == LATEST else number, is_import=schema_id is not None)
             if schema_id is None:
-                same = await _check_new(rules, state, subject, candidate)
+                latest = "".join(each.schema.extras for each in state.versions(subject)[-1:])
+                own = extras.of_new_version(schema.extras, latest, free, adds_number=number == LATEST)
+                candidate = candidate._replace(schema=candidate.schema.with_extras(own))
+                same = await self._check_new(rules, state, subject, candidate)
             else:
                 same = await _check_import(rules, state, schema_id, candidate)
-            return await self._add(writer, subject, number, same, candidate.schema, schema_id)
+            return await self._add(writer, subject, free, same, candidate.schema, schema_id)
+
+    async def _check_new(self, rules: Rules, state: State, subject: str, candidate: Candidate) -> Version | None:
+        """Check a new version. Return a version whose id it shares, if there is one."""
+        candidate.check_valid()
+        schema = candidate.schema
+        rules.check_references(schema)
+        reasons = await rules.incompatibilities(subject, schema) or await self._table_conflicts(
+            rules, state, subject, schema
+        )
+        if reasons:
+            text = f'Schema being registered is incompatible with an earlier schema for subject "{subject}", details: '
+            raise RegistryError(Code.INCOMPATIBLE_SCHEMA, text + "; ".join(reasons))
+        deleted = [
+            each for each in state.versions(subject, Show.DELETED) if schema.references or not each.schema.references
+        ]
+        return await rules.equal(candidate, deleted, inherits=False) or state.by_schema(schema)
 
     async def _add(
         self, writer: Writer, subject: str, number: int, same: Version | None, schema: Schema, schema_id: int | None
@@ -188,16 +252,16 @@ class Registry:
                 )
             if permanent and not version.is_deleted:
                 raise RegistryError(Code.VERSION_NOT_SOFT_DELETED, f"{name} must be soft deleted first.")
-            _check_deletable(state, subject, [version], permanent=permanent)
+            await _check_deletable(state, subject, [version], permanent=permanent)
             if permanent:
-                await writer.write(_erasure(writer, [version]))
+                await writer.write(await _erasure(writer, [version]))
             else:
                 deleted = Stored(version._replace(is_deleted=True), state.subjects[subject][version.version].others)
                 await writer.write([records.encode(_key_of(version), deleted)])
             return version.version
 
     async def delete_subject(self, subject: str, *, permanent: bool = False) -> list[int]:
-        """Like `delete_version`, for all versions. It also deletes the subject's config and mode."""
+        """Like `delete_version`, for all versions. A permanent deletion includes the subject's config and mode."""
         (await self._leader.current()).existing_versions(subject, Show.ALL)
         async with self._leader.writer() as writer:
             state = writer.state
@@ -209,14 +273,13 @@ class Registry:
                 )
             if permanent and live:
                 raise RegistryError(Code.SUBJECT_NOT_SOFT_DELETED, f"{name} must be soft deleted first.")
-            _check_deletable(state, subject, live or versions, permanent=permanent)
+            await _check_deletable(state, subject, live or versions, permanent=permanent)
             marker = Key(Kind.DELETE_SUBJECT, subject)
             if permanent:
-                rows = [*_erasure(writer, versions), *state.tombstones(marker)]
+                keys = (marker, Key(Kind.CONFIG, subject), Key(Kind.MODE, subject))
+                await writer.write([*await _erasure(writer, versions), *chain(*map(state.tombstones, keys))])
             else:
-                rows = [records.encode(marker, versions[-1].version)]
-            settings = (row for kind in (Kind.CONFIG, Kind.MODE) for row in state.tombstones(Key(kind, subject)))
-            await writer.write([*rows, *settings])
+                await writer.write([records.encode(marker, versions[-1].version)])
             return [each.version for each in live or versions]
 
     # --- configs and modes ---
@@ -238,7 +301,7 @@ class Registry:
 
     async def delete_config(self, subject: str | None) -> Config:
         """Delete a config, and return it."""
-        await self.config(subject)
+        _check_has_setting((await self._leader.current()).configs, subject)
         async with self._leader.writer() as writer:
             _check_writable(writer.state, subject)
             previous = _config(writer.state, subject, or_global=False)
@@ -262,7 +325,7 @@ class Registry:
 
     async def delete_mode(self, subject: str | None) -> Mode:
         """Delete a mode, and return it."""
-        await self.mode(subject)
+        _check_has_setting((await self._leader.current()).modes, subject)
         async with self._leader.writer() as writer:
             previous = _mode(writer.state, subject, or_global=False)
             await writer.write(writer.state.tombstones(Key(Kind.MODE, subject)))
@@ -278,12 +341,45 @@ def _search(state: State, prefix: str, show: Show, *, latest_only: bool) -> Step
     return found
 
 
+async def _hint(rules: Rules, subject: str, schema: Schema, versions: Sequence[Version]) -> str:
+    """Explain why a Protobuf schema does not equal a version with the same declarations, or return ""."""
+    if schema.type != "PROTOBUF":
+        return ""
+    similar = await rules.equal(await rules.candidate(subject, schema, normalize=True), versions, inherits=True)
+    if similar is None:
+        return ""
+    return (
+        f". Version {similar.version} has the same declarations in another order. Generated classes count map fields "
+        "among nested messages, so a .proto file must declare its nested messages before its map fields"
+    )
+
+
+def _ids(state: State, subject: str) -> Steps[list[tuple[int, str]]]:
+    subjects = [subject.removesuffix(WITH_RECORD_NAMES)]
+    if subjects != [subject]:
+        topic = subject.rpartition("-")[0]
+        for name in list(state.subjects):
+            if is_record_subject(topic, name):
+                subjects.append(name)
+            yield 1
+    found = []
+    for name in subjects:
+        for version in state.versions(name, Show.ALL):
+            found += [(version.id, guid) for guid in records.guids_of(version)]
+            yield 50 if version.schema.extras else 2
+    return found
+
+
 def _matching(state: State, subject: str, schema_id: int | None, number: int | None) -> list[Version]:
     """Return the live versions that a registration with this id and version number could repeat."""
-    return [each for each in state.versions(subject) if schema_id in (None, each.id) and number in (None, each.version)]
+    versions = state.versions(subject)[-1:] if number == LATEST else state.versions(subject)
+    return [each for each in versions if schema_id in (None, each.id) and number in (None, LATEST, each.version)]
 
 
 def _free_number(state: State, subject: str, wanted: int | None, *, is_import: bool) -> int:
+    if len(state.subjects.get(subject, ())) >= VERSIONS_MAX:
+        text = f"Subject '{subject}' has reached the limit of {VERSIONS_MAX} versions. Delete some of them permanently."
+        raise _not_permitted(text)
     following = max(state.subjects.get(subject, ()), default=0) + 1
     number = following if wanted is None else wanted
     if not 1 <= number <= NUMBER_MAX:
@@ -297,40 +393,40 @@ def _free_number(state: State, subject: str, wanted: int | None, *, is_import: b
     return number
 
 
-async def _check_new(rules: Rules, state: State, subject: str, candidate: Candidate) -> Version | None:
-    """Check a new version. Return a version whose id it shares, if there is one."""
-    candidate.check_valid()
-    rules.check_references(candidate.schema)
-    if reasons := await rules.incompatibilities(subject, candidate.schema):
-        text = f'Schema being registered is incompatible with an earlier schema for subject "{subject}", details: '
-        raise RegistryError(Code.INCOMPATIBLE_SCHEMA, text + "; ".join(reasons))
-    return await rules.equal(candidate, state.versions(subject, Show.DELETED)) or state.by_schema(candidate.schema)
-
-
 async def _check_import(rules: Rules, state: State, schema_id: int, candidate: Candidate) -> Version | None:
     """Check that an imported id is unused, or means this schema. Return a version that has it, if there is one."""
     if not (users := state.by_id(schema_id)):
         return None
-    if (same := await rules.equal(candidate, users[:1])) is None:
+    if (same := await rules.equal(candidate, users[:1], inherits=False)) is None:
         raise _not_permitted(f"Overwrite new schema with id {schema_id} is not permitted.")
     return same
 
 
-def _check_deletable(state: State, subject: str, versions: Collection[Version], *, permanent: bool) -> None:
+async def _check_deletable(state: State, subject: str, versions: Sequence[Version], *, permanent: bool) -> None:
     """Refuse to delete a referenced version. A soft-deleted referrer is still served by id, so it needs its references."""
     _check_writable(state, subject)
-    leaving = {_key_of(each) for each in versions}
-    for version in versions:
+    leaving = {each.version for each in versions}
+
+    def check(version: Version) -> None:
         for referrer in state.referrers(version):
-            if (permanent or not referrer.is_deleted) and _key_of(referrer) not in leaving:
+            if (permanent or not referrer.is_deleted) and not (
+                referrer.subject == subject and referrer.version in leaving
+            ):
                 text = f"One or more references exist to version {version.version} of subject '{subject}'"
                 raise RegistryError(Code.REFERENCE_EXISTS, f"{text}, such as from the schema with id {referrer.id}.")
 
+    await run_sliced(mapped(check, versions, 2))
 
-def _erasure(writer: Writer, versions: Sequence[Version]) -> list[Row]:
+
+async def _erasure(writer: Writer, versions: Sequence[Version]) -> list[Row]:
     """Return the records that delete versions permanently. ORDER: the floor precedes the tombstones of its ids."""
-    tombstones = (row for each in reversed(versions) for row in writer.state.tombstones(_key_of(each)))
-    return [writer.ids.floor_row(writer.state.highest_id), *tombstones]
+    tombstones = await run_sliced(mapped(lambda each: writer.state.tombstones(_key_of(each)), reversed(versions), 10))
+    return [writer.ids.floor_row(writer.state.highest_id), *chain(*tombstones)]
+
+
+def _check_has_setting(settings: Container[str | None], subject: str | None) -> None:
+    if subject is not None and subject not in settings:
+        raise RegistryError(Code.SUBJECT_NOT_FOUND, f"Subject '{subject}' not found.")
 
 
 def _config(state: State, subject: str | None, *, or_global: bool) -> Config:

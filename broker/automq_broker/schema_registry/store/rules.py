@@ -1,9 +1,14 @@
 """Compares a client's schema with the stored ones: resolves its references, finds its equal, and checks compatibility."""
 
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
+from itertools import chain
 from typing import Final, NamedTuple
 
+from automq_broker.concurrency.time_slicer import run_sliced
+from automq_broker.kernel.steps import Steps
 from automq_broker.schema_registry.formats.checker import Checker
 from automq_broker.schema_registry.formats.model import (
     REFERENCES_MAX,
@@ -13,13 +18,20 @@ from automq_broker.schema_registry.formats.model import (
     SchemaType,
     Source,
 )
+from automq_broker.schema_registry.store import extras
 from automq_broker.schema_registry.store.errors import Code, RegistryError, Unavailable
-from automq_broker.schema_registry.store.model import LATEST, Level, Reference, Schema, Version
+from automq_broker.schema_registry.store.model import LATEST, Format, Level, Reference, Schema, Version
 from automq_broker.schema_registry.store.state import State
 
 _BACKWARD: Final = frozenset({Level.BACKWARD, Level.BACKWARD_TRANSITIVE, Level.FULL, Level.FULL_TRANSITIVE})
 _FORWARD: Final = frozenset({Level.FORWARD, Level.FORWARD_TRANSITIVE, Level.FULL, Level.FULL_TRANSITIVE})
 _TRANSITIVE: Final = frozenset({Level.BACKWARD_TRANSITIVE, Level.FORWARD_TRANSITIVE, Level.FULL_TRANSITIVE})
+
+COMPARED_MAX: Final = 100
+"""The most versions that are parsed to find a schema in another formatting, or to find the columns of a table."""
+_COMPARED_BYTES_MAX: Final = 1_000_000
+_VERSION_COST, _BYTES_PER_COST = 5, 200
+_EXPONENT_WITH_PLUS: Final = re.compile(r"[=:] -?[\d.]+e\+\d")
 
 
 class Candidate(NamedTuple):
@@ -30,6 +42,7 @@ class Candidate(NamedTuple):
     is_normalized: bool
     defect: str
     """Why it is invalid as a new schema, or "". It may still equal one that another registry has accepted."""
+    words: tuple[str, ...]
 
     def check_valid(self) -> None:
         """Raise INVALID_SCHEMA if the schema has a defect."""
@@ -58,26 +71,52 @@ class Rules:
                 raise
             except InvalidSchema as error:
                 parsed, defect = await self._checker.parse(self._source(schema)), str(error)
+        defect = defect or extras.defect(schema.extras)
         if normalize:
-            return Candidate(schema.with_text(parsed.normal_text), parsed.normal_identity, True, defect)
-        return Candidate(schema.with_text(parsed.text), parsed.identity, False, defect)
+            return Candidate(schema.with_text(parsed.normal_text), parsed.normal_identity, True, defect, parsed.words)
+        return Candidate(schema.with_text(parsed.text), parsed.identity, False, defect, parsed.words)
 
-    async def equal(self, candidate: Candidate, versions: Sequence[Version]) -> Version | None:
-        """Return the highest of these versions that has the candidate's schema, apart from formatting."""
-        if found := exactly(candidate.schema, versions):
-            return found
-        wanted = candidate.schema
-        for version in reversed(versions):
+    async def equal(self, candidate: Candidate, versions: Sequence[Version], *, inherits: bool) -> Version | None:
+        """Like `exactly`, apart from formatting. An Avro schema without references also equals one that has them."""
+        wanted, found = candidate.schema, None
+        if same := exactly(wanted, versions, inherits=inherits):
+            return same
+        for version in await run_sliced(_similar(candidate, versions)):
             stored = version.schema
-            if (stored.type, stored.extras, {*stored.references}) == (wanted.type, wanted.extras, {*wanted.references}):
-                identities = await self._identities(stored)
-                if identities is not None and identities[candidate.is_normalized] == candidate.identity:
+            if not extras.finds(wanted.extras, stored.extras, inherits=inherits and found is None):
+                continue
+            identities = await self._identities(stored, is_resolved=bool(stored.references) and not wanted.references)
+            if identities is not None and identities[candidate.is_normalized] == candidate.identity:
+                if extras.finds(wanted.extras, stored.extras, inherits=False):
                     return version
-        return None
+                found = version
+        return found
+
+    async def table_conflicts(self, subject: str, schema: Schema) -> list[str]:
+        """Return why a schema would halt a table that has the columns of the subject's versions."""
+        if extras.has_encoding_rules(schema.extras):
+            reasons = ["it has an encoding rule"]
+        else:
+            with _as_registry_errors():
+                earlier = await run_sliced(self._latest_sources(subject))
+                reasons = await self._checker.table_conflicts(self._source(schema), earlier)
+        return [f"The new schema would halt the subject's table: {each}" for each in reasons]
+
+    def _latest_sources(self, subject: str) -> Steps[list[Source]]:
+        found, size = [], 0
+        for version in self._state.versions(subject)[: -COMPARED_MAX - 1 : -1]:
+            source = self._source(version.schema)
+            size += (own := len(source.text) + sum(map(len, source.references.values())))
+            if found and size > _COMPARED_BYTES_MAX:
+                break
+            found.append(source)
+            yield _VERSION_COST + own // _BYTES_PER_COST
+        return found
 
     async def incompatibilities(self, subject: str, schema: Schema, only: Version | None = None) -> list[str]:
         """Return why a schema breaks the subject's level, for the highest version with which it conflicts."""
-        level, earlier = self._state.config(subject).level, [only] if only else self._state.versions(subject)
+        config, earlier = self._state.config(subject), [only] if only else self._state.versions(subject)
+        level, compare = config.level, partial(self._checker.incompatibilities, is_lenient=config.is_lenient)
         if level is Level.NONE:
             return []
         with _as_registry_errors():
@@ -85,19 +124,22 @@ class Rules:
             for version in reversed(earlier if level in _TRANSITIVE else earlier[-1:]):
                 old, name, found = self._source(version.schema), f"version {version.version}", []
                 if level in _BACKWARD:
-                    reasons = await self._checker.incompatibilities(new, old)
+                    reasons = await compare(new, old)
                     found += [f"The new schema cannot read data of {name}: {each}" for each in reasons]
                 if level in _FORWARD:
-                    reasons = await self._checker.incompatibilities(old, new)
+                    reasons = await compare(old, new)
                     found += [f"Data of the new schema cannot be read with {name}: {each}" for each in reasons]
                 if found:
                     return found
         return []
 
-    async def serialized(self, schema: Schema) -> str:
-        """See Checker.serialized."""
+    async def formatted(self, schema: Schema, form: Format) -> str:
+        """Return a stored schema's text in its `needed_format`."""
         with _as_registry_errors():
-            return await self._checker.serialized(self._source(schema))
+            source = self._source(schema)
+            if form is Format.DEFAULT:
+                return (await self._checker.parse(source)).text
+            return await (self._checker.resolved if form is Format.RESOLVED else self._checker.serialized)(source)
 
     def check_references(self, schema: Schema) -> None:
         """Raise INVALID_SCHEMA if a new version would reference a soft-deleted one."""
@@ -107,16 +149,19 @@ class Rules:
                     f"the reference '{name}' names version {number} of subject '{subject}', which is deleted"
                 )
 
-    async def _identities(self, schema: Schema) -> tuple[bytes, bytes] | None:
-        known = self._state.identities
-        if schema not in known:
+    async def _identities(self, schema: Schema, *, is_resolved: bool) -> tuple[bytes, bytes] | None:
+        known, key = self._state.identities, (schema, is_resolved)
+        if key not in known:
             with _as_registry_errors():
                 try:
-                    parsed = await self._checker.parse(self._source(schema))
-                    known[schema] = parsed.identity, parsed.normal_identity
+                    source = self._source(schema)
+                    if is_resolved:
+                        source = Source(source.type, await self._checker.resolved(source), is_stored=True)
+                    parsed = await self._checker.parse(source)
+                    known[key] = parsed.identity, parsed.normal_identity
                 except InvalidSchema:
-                    known[schema] = None
-        return known[schema]
+                    known[key] = None
+        return known[key]
 
     def _pinned(self, reference: Reference) -> Reference:
         live = self._state.versions(reference.subject) if reference.version == LATEST else None
@@ -140,9 +185,48 @@ class Rules:
         return Source(SchemaType(schema.type), schema.text, texts, is_stored)
 
 
-def exactly(schema: Schema, versions: Sequence[Version]) -> Version | None:
-    """Return the highest of these versions that has this schema with the same text."""
-    return next((each for each in reversed(versions) if each.schema == schema), None)
+def exactly(schema: Schema, versions: Sequence[Version], *, inherits: bool) -> Version | None:
+    """Return the highest of these versions that has this schema with the same text, metadata and rules.
+
+    If there is none, `inherits` also allows a version with metadata or rules that the schema leaves out.
+    """
+    same = [each for each in reversed(versions) if each.schema.has_text_of(schema)]
+    found = chain(
+        (each for each in same if each.schema.extras == schema.extras),
+        (each for each in same[:COMPARED_MAX] if extras.finds(schema.extras, each.schema.extras, inherits=False)),
+        (each for each in same[:COMPARED_MAX] if extras.finds(schema.extras, each.schema.extras, inherits=inherits)),
+    )
+    return next(found, None)
+
+
+def _similar(candidate: Candidate, versions: Sequence[Version]) -> Steps[list[Version]]:
+    """Return the highest versions that may equal a candidate, in descending order."""
+    wanted, references, found = candidate.schema, set(candidate.schema.references), []
+    may_be_resolved = wanted.type == SchemaType.AVRO and not references
+    for version in reversed(versions):
+        stored, text = version.schema, ""
+        if stored.type == wanted.type and (may_be_resolved or set(stored.references) == references):
+            text = stored.text
+            # A text that is only the name of a reference lacks the words of that type.
+            if all(map(text.__contains__, candidate.words)) or (stored.references and text.startswith('"')):
+                found.append(version)
+        if len(found) == COMPARED_MAX:
+            break
+        yield _VERSION_COST + len(text) // _BYTES_PER_COST
+    return found
+
+
+def needed_format(schema: Schema, wanted: Format) -> Format | None:
+    """Return the format in which to print a stored schema for a client, or None if its text will do.
+
+    Release 304ba549 and Karapace have stored .proto texts with editions and numbers such as `1e+20`, which Java cannot parse.
+    """
+    if schema.type != SchemaType.PROTOBUF:
+        return wanted if wanted is Format.RESOLVED and schema.type == SchemaType.AVRO and schema.references else None
+    if wanted is Format.SERIALIZED:
+        return wanted
+    text = schema.text
+    return Format.DEFAULT if text.startswith("edition") or ("e+" in text and _EXPONENT_WITH_PLUS.search(text)) else None
 
 
 def _check_reference_count(count: int) -> None:

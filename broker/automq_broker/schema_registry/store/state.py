@@ -25,11 +25,15 @@ class State:
         """The highest id of any record, including the floor. It never decreases."""
         self.context_records = 0
         """The number of records that were ignored because their subject is in a context."""
-        self.identities: dict[Schema, tuple[bytes, bytes] | None] = {}
-        """The identity and the normal identity of the stored schemas that were parsed so far. None if one is invalid."""
+        self.identities: dict[tuple[Schema, bool], tuple[bytes, bytes] | None] = {}
+        """The identity and the normal identity of each stored schema that was parsed so far, or None if it is invalid.
+
+        The key's flag says whether its references were written out.
+        """
         self._by_id: dict[int, list[Version]] = {}
         self._id_by_schema: dict[Schema, int] = {}
         self._id_by_guid: dict[str, int] = {}
+        self._id_by_alias: dict[str, int] = {}
         self._referrers: dict[tuple[str, int], set[tuple[str, int]]] = {}
         self._deleted_subjects: set[str] = set()
         self._spellings: dict[Key, set[bytes]] = {}
@@ -94,9 +98,11 @@ class State:
 
     def _soft_delete(self, subject: str, highest: int) -> None:
         self._deleted_subjects.add(subject)
-        for version, others in list(self.subjects.get(subject, {}).values()):
-            if version.version <= highest and not version.is_deleted:
-                self._put(Stored(version._replace(is_deleted=True), others))
+        stored = self.subjects.get(subject, {})
+        for number, (version, others) in stored.items():  # COST: no index changes, so this is short for VERSIONS_MAX
+            if number <= highest and not version.is_deleted:
+                sharing, deleted = self._by_id[version.id], version._replace(is_deleted=True)
+                sharing[sharing.index(version)], stored[number] = deleted, Stored(deleted, others)
 
     def _put(self, stored: Stored) -> None:
         version = stored.version
@@ -110,6 +116,8 @@ class State:
         self.highest_id = max(self.highest_id, version.id)
         self._id_by_schema.setdefault(version.schema, version.id)
         self._id_by_guid.setdefault(version.guid, version.id)
+        for alias in records.guids_of(version) if version.schema.extras else ():
+            self._id_by_alias.setdefault(alias, version.id)
         for each in version.schema.references:
             self._referrers.setdefault((each.subject, each.version), set()).add((version.subject, version.version))
 
@@ -130,11 +138,14 @@ class State:
         if not sharing:
             del self._by_id[version.id]
         if all(each.schema != version.schema for each in sharing):
-            self.identities.pop(version.schema, None)
+            for is_resolved in (False, True):
+                self.identities.pop((version.schema, is_resolved), None)
             if self._id_by_schema.get(version.schema) == version.id:
                 del self._id_by_schema[version.schema]
-            if self._id_by_guid.get(version.guid) == version.id:
-                del self._id_by_guid[version.guid]
+            for guid in records.guids_of(version):
+                for index in (self._id_by_guid, self._id_by_alias):
+                    if index.get(guid) == version.id:
+                        del index[guid]
 
     def tombstones(self, key: Key) -> list[Row]:
         """Return a tombstone for each spelling of a key that has a value. Any other would return after compaction."""
@@ -160,11 +171,12 @@ class State:
         raise RegistryError(Code.SUBJECT_NOT_FOUND, f"Subject '{subject}' not found.")
 
     def version(self, subject: str, number: int, show: Show = Show.LIVE) -> Version:
-        """Return one version, or the highest for LATEST. Raises RegistryError."""
+        """Return one version, or for LATEST the highest, which is a live one if possible. Raises RegistryError."""
         if number != LATEST and not 1 <= number <= NUMBER_MAX:
             text = f"The specified version '{number}' is not a valid version id. Use 1 to {NUMBER_MAX}, or 'latest'."
             raise RegistryError(Code.INVALID_VERSION, text)
-        for each in reversed(self.existing_versions(subject, show)):
+        versions = self.versions(subject) if number == LATEST and show is Show.ALL else None
+        for each in reversed(versions or self.existing_versions(subject, show)):
             if number in (LATEST, each.version):
                 return each
         raise RegistryError(Code.VERSION_NOT_FOUND, f"Version {number} not found.")
@@ -180,7 +192,7 @@ class State:
 
     def by_guid(self, guid: str) -> list[Version]:
         """Return the versions whose schema has this GUID, the live ones first."""
-        return self.by_id(self._id_by_guid.get(guid))
+        return self.by_id(self._id_by_guid.get(guid) or self._id_by_alias.get(guid))
 
     def by_schema(self, schema: Schema) -> Version | None:
         """Return a version of any subject that has exactly this schema."""

@@ -9,10 +9,10 @@ from typing import Any, Final
 
 from pydantic_core import to_json
 
+from automq_broker.schema_registry.json_shapes import Shapes
 from automq_broker.tables.rows.columns import Location
 from automq_broker.tables.rows.json_parser import parse_json
 from automq_broker.tables.rows.json_schema import PAIR, JsonColumns
-from automq_broker.tables.rows.json_shapes import Shapes
 from automq_broker.tables.rows.readers import Reader
 
 _SCHEMAS_MAX: Final = 64

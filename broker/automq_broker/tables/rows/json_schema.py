@@ -6,7 +6,6 @@ struct. A value that may have several types becomes text.
 
 import json
 from collections.abc import Callable, Sequence
-from decimal import Decimal
 from functools import partial
 from itertools import repeat
 from operator import is_
@@ -14,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 
+from automq_broker.schema_registry.json_shapes import Node, Shape, Shapes
 from automq_broker.schema_registry.registry import Schema
 from automq_broker.tables import losses, times
 from automq_broker.tables.rows import columns, json_scalars, logical_types
@@ -21,7 +21,6 @@ from automq_broker.tables.rows.columns import Build, ColumnName, Location
 from automq_broker.tables.rows.decimals import PRECISION_MAX, DecimalType
 from automq_broker.tables.rows.json_parser import parse_json, parse_with_numbers
 from automq_broker.tables.rows.json_scalars import Column, NeedsDigitsError, check_types
-from automq_broker.tables.rows.json_shapes import Node, Shape, Shapes
 from automq_broker.tables.rows.logical_types import LogicalType
 from automq_broker.tables.rows.readers import VALUE, Read
 
@@ -68,7 +67,7 @@ class JsonColumns:
         """
         shape = self._shapes.of([Node(schema, schema)])
         kind = self.kind(shape)
-        has_fields = kind == "object" and _has_fields(shape) and self.logical_type(shape) is None
+        has_fields = kind == "object" and shape.has_fields and self.logical_type(shape) is None
         stays_json_text = not has_fields and kind in (_MIXED, "object")
         if stays_json_text and select is None:
             return self.read_whole
@@ -113,11 +112,9 @@ class JsonColumns:
         keywords = shape.keywords
         if keywords.get("title") == logical_types.CONNECT_DECIMAL:
             return json_scalars.decimals(DecimalType.of_connect(keywords.get("connect.parameters")), is_base64=True)
-        if keywords.get("format") == "decimal" and shape.types and shape.types <= {"string", "number", "integer"}:
-            return json_scalars.decimals(
-                DecimalType(PRECISION_MAX, _scale(keywords.get("multipleOf"))), is_base64=False
-            )
-        if kind == "integer" and (keywords.get("format") == "uint64" or _is_wide(keywords)):
+        if shape.is_decimal:
+            return json_scalars.decimals(DecimalType(PRECISION_MAX, shape.scale), is_base64=False)
+        if kind == "integer" and shape.is_beyond_int64:
             return json_scalars.decimals(DecimalType(PRECISION_MAX, 0), is_base64=False)
         plain = json_scalars.PLAIN.get(kind, Column(json_scalars.texts))
         return json_scalars.CONNECT.get((kind, str(keywords.get("connect.type"))), plain)
@@ -144,9 +141,9 @@ class JsonColumns:
             at = at.inside(shape.identity)
             if kind == "array":
                 return self._list_column(shape, at)
-            if _has_fields(shape):
+            if shape.has_fields:
                 return self._struct_column(shape, at)
-            if _is_map(shape):
+            if shape.is_map:
                 return self._map_column(shape, at)
         column = self.scalar(shape, _MIXED if is_container else kind)  # any other container becomes text
         return column._replace(build=columns.checked(column.build, at))
@@ -176,27 +173,6 @@ class JsonColumns:
         names = at.column_names(shapes, [_EXTRA], nanoseconds=precise)
         is_open = shape.keywords.get("additionalProperties") is not False or shape.keywords.get("patternProperties")
         return partial(_structs, properties, [*names, ColumnName(_EXTRA)] if is_open else names, at)
-
-
-def _has_fields(shape: Shape) -> bool:
-    return bool(shape.names) or shape.keywords.get("additionalProperties") is False
-
-
-def _is_map(shape: Shape) -> bool:
-    """Whether one schema describes all values of an object that has no fields."""
-    values = shape.keywords.get("additionalProperties")
-    return isinstance(values, dict) and bool(values) and not shape.keywords.get("patternProperties")
-
-
-def _scale(step: Any) -> int | None:
-    """Return the number of decimal places of `multipleOf`, or None if the schema has none."""
-    return max(0, -int(Decimal(str(step)).normalize().as_tuple().exponent)) if type(step) in (int, float) else None
-
-
-def _is_wide(keywords: dict[str, Any]) -> bool:
-    """Whether an integer's limits are beyond 64 bits. Schemas that passed through a double have 2**63 as int64's limit."""
-    limits = (keywords.get(each) for each in ("minimum", "maximum"))
-    return any(type(each) in (int, float) and abs(float(Decimal(each))) > 2**63 for each in limits if each)
 
 
 def _typed(expected: type, build: Build, at: Location) -> Build:

@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 from typing_extensions import override
 
 from automq_broker.schema_registry.avro import load_avro
+from automq_broker.schema_registry.json_shapes import Shape, Shapes, declared_types
 from automq_broker.schema_registry.registry import Schema
 from automq_broker.tables.rows import columns, json_scalars, logical_types
 from automq_broker.tables.rows.avro import AvroColumns
@@ -22,7 +23,6 @@ from automq_broker.tables.rows.columns import Build
 from automq_broker.tables.rows.json_parser import Number
 from automq_broker.tables.rows.json_scalars import Column
 from automq_broker.tables.rows.json_schema import JsonColumns, load_documents
-from automq_broker.tables.rows.json_shapes import Shape, Shapes, declared_types
 from automq_broker.tables.rows.logical_types import LogicalType
 from automq_broker.tables.rows.readers import Read, read_json_text
 

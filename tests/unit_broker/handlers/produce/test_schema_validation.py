@@ -50,7 +50,7 @@ class FakeRegistry:
         self.lookups += 1
         if self.is_down:
             raise Unavailable("no leader")
-        found = {each: str(UUID(int=each)) for each in self.subjects.get(subject, ())}
+        found = [(each, str(UUID(int=each))) for each in self.subjects.get(subject, ())]
         await asyncio.sleep(self.delay_s)
         return found
 
@@ -207,7 +207,7 @@ def test_the_refresh_of_thousands_of_subjects_does_not_delay_a_new_schema():
 def test_a_migrated_id_or_guid_that_no_record_can_carry_is_ignored():
     async def scenario(context, _, log):
         async def ids_of(_):
-            return {-1: str(UUID(int=1)), 2**32: str(UUID(int=3)), 2: "not a GUID"}
+            return [(-1, str(UUID(int=1))), (2**32, str(UUID(int=3))), (2, "not a GUID")]
 
         engine = context.services.engine
         engine.validator.schemas.registry = validation.SubjectIds(ids_of, LoopClock(), engine.supervisor.start)

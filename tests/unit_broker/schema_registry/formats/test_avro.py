@@ -143,7 +143,7 @@ def test_a_compatible_change_is_accepted(reader, writer):
 @pytest.mark.parametrize(
     ("reader", "writer", "message"),
     [
-        (holding("int"), record(), "Order.a: the reader's field has no default"),
+        (holding("int"), record(), "Order.a: the reader's field has no valid default"),
         (holding("int"), holding("long"), "Order.a: the reader's type int cannot read the writer's type long"),
         (holding("int"), holding(["null", "int"]), "Order.a: the reader's type int cannot read the writer's type null"),
         (holding(["null", "int"]), holding("string"), "Order.a: the reader's union lacks the writer's type string"),

@@ -79,7 +79,9 @@ def test_lookup_finds_a_migrated_schema_despite_its_formatting(run, checker, mak
     rules = Rules(state, checker)
 
     def find(schema):
-        return run(rules.equal(run(rules.candidate("s", schema, normalize=normalize)), state.versions("s")))
+        return run(
+            rules.equal(run(rules.candidate("s", schema, normalize=normalize)), state.versions("s"), inherits=False)
+        )
 
     assert find(make("AB")).schema == migrated
     assert find(make("AD")) is None

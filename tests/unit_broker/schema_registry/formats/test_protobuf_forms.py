@@ -14,6 +14,7 @@ import pytest
 from automq_broker.schema_registry.formats import protobuf
 from automq_broker.schema_registry.formats.checker import Checker
 from automq_broker.schema_registry.formats.model import REFERENCES_MAX, InvalidSchema, LimitExceeded, SchemaType, Source
+from automq_broker.schema_registry.formats.protobuf import dialect
 from automq_broker.schema_registry.formats.protobuf.built_in import built_in_files
 from automq_broker.schema_registry.proto_source import confluent_params
 from automq_broker.schema_registry.protobuf import ProtobufFile
@@ -109,7 +110,8 @@ def test_a_text_and_its_descriptor_are_one_schema(tmp_path, syntax):
     parsed = parse(SOURCES[syntax])
     assert parse(parsed.text) == parsed
     sent = parse(encoded(file))
-    assert identities(sent) == identities(parsed)
+    assert sent.normal_identity == parsed.normal_identity
+    assert (sent.identity == parsed.identity) == (syntax != "proto3")  # there, maps precede nested messages
     assert parse(sent.text) == sent
     for field in file.message_type[0].field:  # Python's generated code lacks the default JSON names
         if field.json_name != "m":
@@ -119,7 +121,9 @@ def test_a_text_and_its_descriptor_are_one_schema(tmp_path, syntax):
 
 @pytest.mark.parametrize("syntax", SOURCES)
 def test_the_printed_text_has_the_descriptor_of_the_original(tmp_path, syntax):
-    assert from_protoc(tmp_path, parse(SOURCES[syntax]).text) == from_protoc(tmp_path, SOURCES[syntax])
+    assert from_protoc(tmp_path, dialect.for_protoc(parse(SOURCES[syntax]).text)) == from_protoc(
+        tmp_path, SOURCES[syntax]
+    )
 
 
 @pytest.mark.parametrize("form", ["text", "normal_text"])
@@ -223,8 +227,69 @@ def test_a_migrated_text_has_the_identity_of_the_clients_descriptor(tmp_path):
 def test_a_migrated_text_that_was_normalized_is_found_with_normalization():
     maps_first = ORIGINAL.replace("message Line {} ", "").replace("at = 4;", "at = 4; message Line {}")
     stored, sent = parse(maps_first, is_stored=True), parse(ORIGINAL)
-    assert stored.normal_identity == sent.normal_identity
-    assert stored.identity != sent.identity
+    assert identities(stored) == identities(sent)  # neither text counts the map
+
+
+def test_schemas_in_which_an_index_selects_different_messages_are_never_equal(tmp_path):
+    in_file = 'syntax = "proto3"; message Order { map<string, string> tags = 1; message Line {} message Refund {} }'
+    generated = encoded(from_protoc(tmp_path, in_file))
+    assert parse(in_file, is_stored=True).identity != parse(generated).identity
+    # A serializer that normalizes does not count the map.
+    assert parse(in_file, is_stored=True).normal_identity == parse(generated).normal_identity
+    assert parse(parse(generated).text, is_stored=True).normal_identity != parse(generated).normal_identity
+
+
+CONNECT = """syntax = "proto3"; package my-db.2024.orders; import "shared.proto";
+    message Value {
+      string line1 = 1; optional string line_1 = 2; State state = 3; Inner inner = 4; .my-db.shared.Source source = 5;
+      message Inner { double x = 1; } enum State { active = 0; ACTIVE = 1; }
+    }"""
+SHARED = {"shared.proto": 'syntax = "proto3"; package my-db.shared; message Source { string db = 1; }'}
+
+
+def test_names_that_only_java_accepts_are_kept_and_their_records_are_decoded():
+    parsed = parse(CONNECT, SHARED)
+    assert "package my-db.2024.orders;" in parsed.text
+    assert "  optional string line_1 = 2;\n  .my-db.2024.orders.Value.State state = 3;" in parsed.text
+    serialized = encoded(descriptor(CONNECT, SHARED))
+    assert parse(parsed.text, SHARED) == parse(serialized, SHARED) == parsed
+    for text in (CONNECT, parsed.text, serialized):
+        file = ProtobufFile(Schema("PROTOBUF", text, SHARED))
+        assert file.message_names == ["my-db.2024.orders.Value"]
+        message, payload = file.select(b"\0\x0a\x01a\x12\x01b\x18\x01\x2a\x03\x0a\x01c")
+        assert message == file.named("my-db.2024.orders.Value")
+        assert file.fields_of(message, payload) == {
+            "line1": "a",
+            "line_1": "b",
+            "state": "ACTIVE",
+            "source": {"db": "c"},
+        }
+
+
+def test_an_error_has_the_real_names_and_none_of_protocs_log():
+    with pytest.raises(InvalidSchema, match=r'^\(schema\):1:\d+: "line_1" is already defined in "my-db\.M"\.$'):
+        parse(
+            "package my-db; message M { optional int32 line1 = 1; optional int32 line_1 = 2; optional int32 line_1 = 3; }"
+        )
+
+
+@pytest.mark.parametrize(
+    ("edition", "option"), [("2023", ""), ("2024", "option features.enforce_naming_style = STYLE_LEGACY; export")]
+)
+def test_a_file_with_an_edition_equals_the_text_of_its_java_class(edition, option):
+    in_file = f"""edition = "{edition}"; option features.field_presence = IMPLICIT; {option}
+        message M {{ reserved gone; string s = 1; M m = 2 [features.message_encoding = DELIMITED]; }}"""
+    from_java = """option features = { field_presence: IMPLICIT };
+        message M {
+          reserved "gone";
+          optional string s = 1 [json_name = "s"];
+          optional .M m = 2 [features = { message_encoding: DELIMITED }, json_name = "m"];
+        }"""
+    parsed = parse(in_file)
+    assert identities(parse(from_java)) == identities(parsed)
+    assert descriptor(parsed.text) == descriptor(in_file)
+    file = ProtobufFile(Schema("PROTOBUF", from_java, {}))
+    assert file.fields_of(*file.select(b"\0\x13\x0a\x01a\x14")) == {"s": "", "m": {"s": "a"}}
 
 
 def test_normalization_ignores_the_order_of_fields_but_not_of_messages():

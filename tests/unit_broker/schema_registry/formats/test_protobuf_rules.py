@@ -51,7 +51,6 @@ def test_a_change_is_compatible_in_both_directions(old, new):
         ("int32 a = 1;", "sint32 a = 1;", PROTO3),
         ("float a = 1;", "double a = 1;", PROTO3),
         ("fixed32 a = 1;", "fixed64 a = 1;", PROTO3),
-        ("int32 a = 1;", "repeated int32 a = 1;", PROTO3),
         ("A a = 1;", "B a = 1;", PROTO3),
         ("A a = 1;", "bytes a = 1;", PROTO3),
         ("map<string, int32> a = 1;", "map<string, string> a = 1;", PROTO3),
@@ -70,6 +69,9 @@ def test_a_change_is_refused_in_both_directions_with_the_fields_name(old, new, s
 @pytest.mark.parametrize(
     ("reader", "writer", "syntax", "message"),
     [
+        ("int32 a = 1;", "repeated int32 a = 1;", PROTO3, "repeated only in the writer"),
+        ("E a = 1;", "repeated E a = 1;", PROTO3, "repeated only in the writer"),
+        ("oneof o { int32 a = 1; int32 b = 2; }", "oneof o { int32 a = 1; } int32 b = 2;", PROTO3, "may set a and b"),
         ("", "message N {}", PROTO3, "message M.N: the writer declares it"),
         ("required int32 a = 1;", "optional int32 a = 1;", PROTO2, "the reader requires it"),
         ("oneof o { int32 a = 1; int32 b = 2; }", "int32 a = 1; int32 b = 2;", PROTO3, "may set a and b together"),
@@ -82,9 +84,15 @@ def test_a_change_is_refused_in_one_direction(reader, writer, syntax, message):
     assert problems(file(writer, syntax), file(reader, syntax)) == []
 
 
-def test_a_field_cannot_join_an_existing_oneof():
-    (problem,) = problems(file("oneof o { int32 a = 1; int32 b = 2; }"), file("oneof o { int32 a = 1; } int32 b = 2;"))
-    assert problem.startswith("oneof M.o: ")
+def test_an_imported_type_may_move_to_another_package_if_its_fields_stay():
+    def importing(package, kind):
+        text = f'{PROTO3} import "r.proto"; message M {{ {package}.Money a = 1; }}'
+        return text, {"r.proto": f"{PROTO3} package {package}; message Money {{ {kind} cents = 1; }}"}
+
+    old, old_references = importing("v1", "int32")
+    for kind, count in (("int64", 0), ("string", 1)):
+        new, references = importing("v2", kind)
+        assert len(problems(new, old, references, old_references)) == count
 
 
 def test_the_package_must_stay():

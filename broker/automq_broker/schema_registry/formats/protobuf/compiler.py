@@ -16,8 +16,10 @@ from google.protobuf.message import DecodeError
 
 from automq_broker.schema_registry.formats.model import InvalidSchema, LimitExceeded, Source
 from automq_broker.schema_registry.formats.protobuf.built_in import built_in_files
+from automq_broker.schema_registry.formats.protobuf.dialect import has_map_entry_option
 from automq_broker.schema_registry.formats.protobuf.printer import print_file
-from automq_broker.schema_registry.formats.protobuf.protoc import has_map_entry_option, imports_of, run_protoc
+from automq_broker.schema_registry.formats.protobuf.protoc import imports_of, run_protoc
+from automq_broker.schema_registry.proto_names import loadable
 from automq_broker.schema_registry.proto_source import parse_proto
 
 _MAIN: Final = "(schema)"
@@ -55,9 +57,14 @@ def compile_schema(source: Source) -> Compiled:
     return Compiled(file, imports, pool)
 
 
+def is_descriptor(text: str) -> bool:
+    """Return whether a schema is given as a descriptor in base64. No .proto file is base64."""
+    return bool(_BASE64.fullmatch(text.strip()))
+
+
 def has_map_entries(text: str) -> bool:
     """Return whether a schema spells out the entry types of its maps, as every descriptor does."""
-    return bool(_BASE64.fullmatch(text.strip())) or has_map_entry_option(text)
+    return is_descriptor(text) or has_map_entry_option(text)
 
 
 def _with_meta_import(text: str) -> str:
@@ -85,7 +92,7 @@ def compile_leniently(source: Source) -> Compiled:
 
 
 def _types_only(text: str, known_paths: set[str]) -> str:
-    if _BASE64.fullmatch(text.strip()):
+    if is_descriptor(text):
         return text
     file = parse_proto(text)
     public = {file.dependency[index] for index in file.public_dependency}
@@ -161,8 +168,8 @@ class _Files:
 
 
 def _decoded(path: str, text: str) -> Any:
-    """Return the FileDescriptorProto that `text` has in base64, or None if it is not base64. No .proto file is."""
-    if not _BASE64.fullmatch(text.strip()):
+    """Return the FileDescriptorProto that `text` has in base64, or None if it is not base64."""
+    if not is_descriptor(text):
         return None
     try:
         return FileDescriptorProto.FromString(b64decode(text))
@@ -172,6 +179,6 @@ def _decoded(path: str, text: str) -> Any:
 
 def _add(pool: DescriptorPool, file: Any) -> None:
     try:
-        pool.AddSerializedFile(file.SerializeToString())
+        pool.AddSerializedFile(loadable(file).SerializeToString())
     except (TypeError, UnicodeDecodeError) as error:  # the second, if the message quotes a name that is not UTF-8
         raise InvalidSchema(f"{file.name}: {error}") from error

@@ -1,9 +1,10 @@
 """Reorders the declarations of a FileDescriptorProto. Messages keep their order, because records select them by index."""
 
-from collections.abc import Iterator
 from typing import Any
 
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
+
+from automq_broker.schema_registry.proto_names import messages_in
 
 
 def oneof_of(field: Any) -> int | None:
@@ -14,7 +15,7 @@ def oneof_of(field: Any) -> int | None:
 def with_oneofs_last(file: Any) -> Any:
     """Return a copy in which the oneofs follow the other fields, as in the texts that Confluent's registry stores."""
     result = _copy(file)
-    for message in _messages(result.message_type):
+    for message in messages_in(result.message_type):
         message.field.sort(key=lambda field: oneof_of(field) is not None)
     return result
 
@@ -22,7 +23,7 @@ def with_oneofs_last(file: Any) -> Any:
 def with_map_entries_last(file: Any) -> Any:
     """Return a copy in which the entry types of maps follow the other messages."""
     result = _copy(file)
-    for message in _messages(result.message_type):
+    for message in messages_in(result.message_type):
         message.nested_type.sort(key=lambda nested: nested.options.map_entry)
     return result
 
@@ -36,7 +37,7 @@ def normalized(file: Any) -> Any:
     result.weak_dependency[:] = [paths.index(file.dependency[index]) for index in file.weak_dependency]
     result.service.sort(key=lambda service: service.name)
     _sort_scope(result)
-    for message in _messages(result.message_type):
+    for message in messages_in(result.message_type):
         message.field.sort(key=lambda field: field.number)
         message.extension_range.sort(key=lambda numbers: numbers.start)
         _sort_reserved(message)
@@ -60,12 +61,6 @@ def _sort_values(values: Any) -> None:
 def _sort_reserved(declaration: Any) -> None:
     declaration.reserved_range.sort(key=lambda numbers: numbers.start)
     declaration.reserved_name.sort()
-
-
-def _messages(messages: Any) -> Iterator[Any]:
-    for message in messages:
-        yield message
-        yield from _messages(message.nested_type)
 
 
 def _copy(file: Any) -> Any:

@@ -1,5 +1,6 @@
-"""Prints a FileDescriptorProto as a .proto file, from which protoc produces the same descriptor."""
+"""Prints a FileDescriptorProto as a .proto file, which Java can parse, and which compiles to the same descriptor."""
 
+import copy
 import itertools
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator
@@ -12,11 +13,13 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError
 
 from automq_broker.schema_registry.formats.model import InvalidSchema
+from automq_broker.schema_registry.formats.protobuf.dialect import camel_case, for_java
 from automq_broker.schema_registry.formats.protobuf.ordering import oneof_of
+from automq_broker.schema_registry.proto_names import unescaped
 
 _FIELD_NUMBER_MAX: Final = 2**29 - 1
 _ENUM_NUMBER_MAX: Final = 2**31 - 1
-_VISIBILITY: Final = {1: "local ", 2: "export "}
+_VISIBILITY: Final = {1: "/* local */ ", 2: "/* export */ "}
 
 
 def print_file(
@@ -24,7 +27,7 @@ def print_file(
 ) -> str:
     """Return the text of a file that `pool` contains. An option that none of the pool's files defines is left out.
 
-    Without `source_options`, so are the options with source retention, which generated code lacks. With
+    Without `source_options`, so is what Java's generated code lacks: options with source retention, and the edition. With
     `counts_map_entries`, an entry type that precedes another message is printed as a message, as Confluent's registry does.
     """
     return "\n".join(_Printer(file, pool, source_options, counts_map_entries).lines()) + "\n"
@@ -83,15 +86,17 @@ class _Printer:
 
     def lines(self) -> Iterator[str]:
         file = self._file
-        if self._syntax == "editions":
-            yield f'edition = "{Edition.Name(file.edition).removeprefix("EDITION_")}";'
-        else:
+        if self._syntax != "editions":
             yield f"syntax = {_quoted(self._syntax)};"
+        elif self._source_options:
+            yield f'/* edition = "{Edition.Name(file.edition).removeprefix("EDITION_")}"; */'
+        else:
+            yield 'syntax = "proto2";'
         if file.package:
             yield f"package {file.package};"
         kinds = dict.fromkeys(file.weak_dependency, "weak ") | dict.fromkeys(file.public_dependency, "public ")
         imports = [f'import {kinds.get(index, "")}"{path}";' for index, path in enumerate(file.dependency)]
-        imports += [f'import option "{path}";' for path in getattr(file, "option_dependency", ())]
+        imports += [f'import /* option */ "{path}";' for path in getattr(file, "option_dependency", ())]
         scope = self._scope(f".{file.package}" if file.package else "", file.message_type, file.extension)
         for section in (
             imports,
@@ -115,10 +120,10 @@ class _Printer:
         for message in scope.take_rest():
             yield from self._message(message, scope)
         for enum in parent.enum_type:
-            yield from _block(f"{_visibility(enum)}enum {enum.name}", self._enum_body(enum))
+            yield from _block(f"{self._visibility(enum)}enum {enum.name}", self._enum_body(enum))
 
     def _message(self, message: Any, parent: _Scope) -> Iterator[str]:
-        return _block(f"{_visibility(message)}message {message.name}", self._message_body(message, parent))
+        return _block(f"{self._visibility(message)}message {message.name}", self._message_body(message, parent))
 
     def _message_body(self, message: Any, parent: _Scope) -> Iterator[str]:
         scope = self._scope(f"{parent.name}.{message.name}", message.nested_type, [*message.field, *message.extension])
@@ -148,8 +153,8 @@ class _Printer:
     def _field(self, field: Any, scope: _Scope) -> Iterator[str]:
         options = []
         if field.HasField("default_value"):
-            options.append(f"default = {_default(field)}")
-        if field.HasField("json_name") and field.json_name != _camel_case(field.name):
+            options.append(f"default = {for_java(_default(field))}")
+        if field.HasField("json_name") and field.json_name != camel_case(field.name):
             options.append(f"json_name = {_quoted(field.json_name)}")
         tail = f"= {field.number}{_brackets(options + self._options(field))}"
         declared = scope.declared_by(field)
@@ -165,7 +170,11 @@ class _Printer:
             return "repeated "
         if field.label == Field.LABEL_REQUIRED:
             return "required "
-        return "optional " if field.proto3_optional or (self._syntax == "proto2" and oneof_of(field) is None) else ""
+        return "optional " if field.proto3_optional or (self._syntax != "proto3" and oneof_of(field) is None) else ""
+
+    def _visibility(self, declaration: Any) -> str:
+        number = getattr(declaration, "visibility", 0)  # libraries before edition 2024 lack the field
+        return _VISIBILITY.get(number, "") if self._source_options else ""
 
     def _enum_body(self, enum: Any) -> Iterator[str]:
         yield from self._option_statements(enum)
@@ -178,7 +187,7 @@ class _Printer:
         if ranges := [_range(each.start, each.end - end_offset, number_max) for each in declaration.reserved_range]:
             yield f"reserved {', '.join(ranges)};"
         if names := declaration.reserved_name:
-            yield f"reserved {', '.join(map(str if self._syntax == 'editions' else _quoted, names))};"
+            yield f"reserved {', '.join(map(_quoted, names))};"
 
     def _service(self, service: Any) -> Iterator[str]:
         lines = self._option_statements(service)
@@ -202,13 +211,14 @@ class _Printer:
             if self._source_options or option.GetOptions().retention != FieldOptions.RETENTION_SOURCE:
                 name = f"({self._option_name(option)})" if option.is_extension else option.name
                 is_single = isinstance(value, str | bytes | int | float) or hasattr(value, "ListFields")
-                result += [f"{name} = {self._option_value(option, each)}" for each in ([value] if is_single else value)]
+                texts = (self._option_value(option, each) for each in ([value] if is_single else value))
+                result += [f"{name} = {for_java(each)}" for each in texts if each]
         return result
 
     def _option_name(self, option: Any) -> str:
         """Return an extension's name. It gets a leading dot if a part of the file's package would hide its first part."""
-        is_hidden = option.full_name.partition(".")[0] in self._file.package.split(".")[1:]
-        return f".{option.full_name}" if is_hidden else str(option.full_name)
+        name = unescaped(option.full_name)
+        return f".{name}" if name.partition(".")[0] in self._file.package.split(".")[1:] else name
 
     def _with_extensions(self, options: Any) -> Any:
         try:
@@ -221,6 +231,14 @@ class _Printer:
             raise InvalidSchema(f"an option is invalid or nested too deeply: {error}") from error
 
     def _option_value(self, option: Any, value: Any) -> str:
+        """Return the text of a value, or "" to leave the option out."""
+        if option.name == "features" and not option.is_extension and not self._source_options:
+            for feature, _ in value.ListFields():
+                if feature.GetOptions().retention == FieldOptions.RETENTION_SOURCE:
+                    value = copy.copy(value)
+                    value.ClearField(feature.name)
+            if not value.ListFields():
+                return ""
         if option.message_type is not None:
             fields = text_format.MessageToString(value, as_one_line=True, as_utf8=True, descriptor_pool=self._pool)
             return f"{{ {fields} }}" if fields else "{}"
@@ -231,18 +249,13 @@ class _Printer:
 
 def _is_map(field: Any, message: Any) -> bool:
     """Return whether `map<K, V>` in place of the field would declare this message."""
-    name = _camel_case(f"_{field.name}")
+    name = camel_case(f"_{field.name}")
     return bool(
         message.options.map_entry
         and message.name == f"{name}Entry"
         and field.label == Field.LABEL_REPEATED
         and [(each.name, each.number) for each in message.field] == [("key", 1), ("value", 2)]
     )
-
-
-def _camel_case(name: str) -> str:
-    first, *others = name.split("_")
-    return first + "".join(each[:1].upper() + each[1:] for each in others)
 
 
 def _default(field: Any) -> str:
@@ -253,10 +266,6 @@ def _default(field: Any) -> str:
 
 def _quoted(value: str | bytes) -> str:
     return f'"{text_encoding.CEscape(value, as_utf8=isinstance(value, str))}"'
-
-
-def _visibility(declaration: Any) -> str:
-    return _VISIBILITY.get(getattr(declaration, "visibility", 0), "")  # libraries before edition 2024 lack the field
 
 
 def _range(first: int, last: int, number_max: int) -> str:

@@ -19,18 +19,14 @@ from google.protobuf.message import DecodeError
 from grpc_tools import protoc
 
 from automq_broker.schema_registry.formats.model import DEPTH_MAX, InvalidSchema, LimitExceeded
+from automq_broker.schema_registry.formats.protobuf import dialect
+from automq_broker.schema_registry.proto_names import unescaped
 
 _LIBC: Final = ctypes.CDLL(None)
 _STDERR: Final = 2
 _ERRORS_MAX: Final = 5
-_COMMENT: Final = r"//[^\n]*|/\*.*?(?:\*/|\Z)"
-_STRING: Final = r""""(?:\\.|[^"\\\n])*+"?|'(?:\\.|[^'\\\n])*+'?"""
-_TOKEN: Final = re.compile(rf"{_COMMENT}|({_STRING}|\w+|\S)", re.DOTALL)
+_TOKEN: Final = re.compile(rf"{dialect.COMMENT}|({dialect.STRING}|\w+|\S)", re.DOTALL)
 _NESTING: Final = {"{": 1, "<": 1, "}": -1, ">": -1}
-_MAP_ENTRY: Final = re.compile(rf"{_COMMENT}|{_STRING}|(\boption\s+map_entry\s*=\s*true\b)", re.DOTALL)
-_MAP_ENTRY_MARK: Final = 19876
-"""Confluent's registry prints a map as a message with `option map_entry = true`, which protoc refuses. During compilation
-a reservation of this number replaces the option. No field can have the number, so no schema needs to reserve it."""
 
 
 def imports_of(text: str) -> list[str]:
@@ -51,13 +47,20 @@ def imports_of(text: str) -> list[str]:
     return [path for path in paths if path]
 
 
-def has_map_entry_option(text: str) -> bool:
-    """Return whether a .proto file declares the entry type of a map as a message."""
-    return any(_MAP_ENTRY.findall(text))
-
-
 def run_protoc(name: str, texts: Mapping[str, str]) -> list[Any]:
     """Compile the file `name` of `texts`. Return the FileDescriptorProtos of its transitive imports, and last its own."""
+    try:
+        return _run(name, texts)
+    except InvalidSchema:
+        if (escaped := dialect.with_escaped_names(texts)) == texts:
+            raise
+    files = _run(name, escaped)
+    for file in files:
+        dialect.restore_names(file)
+    return files
+
+
+def _run(name: str, texts: Mapping[str, str]) -> list[Any]:
     with contextlib.ExitStack() as stack:
         paths = {each: stack.enter_context(_scratch_file(_for_protoc(text))) for each, text in texts.items()}
         output, log = stack.enter_context(_scratch_file(b"")), stack.enter_context(_scratch_file(b""))
@@ -73,31 +76,23 @@ def run_protoc(name: str, texts: Mapping[str, str]) -> list[Any]:
         except DecodeError as error:
             raise InvalidSchema(f"the schema's descriptor is invalid: {error}") from error
     for file in files:
-        _restore_map_entries(file.message_type)
+        dialect.restore_map_entries(file)
     return files
 
 
 def _for_protoc(text: str) -> bytes:
-    marked = _MAP_ENTRY.sub(lambda match: f"reserved {_MAP_ENTRY_MARK}" if match[1] else match[0], text)
     try:
-        return marked.encode()
+        return dialect.for_protoc(text).encode()
     except UnicodeEncodeError as error:
         raise InvalidSchema("the schema is not valid Unicode") from error
 
 
-def _restore_map_entries(messages: Any) -> None:
-    for message in messages:
-        if [(each.start, each.end) for each in message.reserved_range] == [(_MAP_ENTRY_MARK, _MAP_ENTRY_MARK + 1)]:
-            message.ClearField("reserved_range")
-            message.options.map_entry = True
-        _restore_map_entries(message.nested_type)
-
-
 def _errors(log: str, paths: Mapping[str, Path]) -> str:
     """Return protoc's first errors, each with an import path in place of the scratch file's path."""
-    names = {str(path): name for name, path in paths.items()}
-    lines = [line.partition(":") for line in log.splitlines() if ": warning: " not in line]
-    return " ".join(names.get(path, path) + colon + rest for path, colon, rest in lines[:_ERRORS_MAX])
+    names = {spelling: name for name, path in paths.items() for spelling in (name, str(path))}
+    lines = [line.partition(":") for line in unescaped(log).splitlines() if ": warning: " not in line]
+    located = [line for line in lines if line[0] in names]  # the others are from protoc's own log
+    return " ".join(names.get(path, path) + colon + rest for path, colon, rest in (located or lines)[:_ERRORS_MAX])
 
 
 @contextlib.contextmanager

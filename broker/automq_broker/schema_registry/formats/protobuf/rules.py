@@ -1,7 +1,7 @@
 """Decides whether one Protobuf schema can read the data of another.
 
-The rules are those of the Protobuf language guide for updating a message, with Confluent's additions: the package and the
-names of message types must stay, no message may be removed, and no field may leave a oneof. Fields are matched by number.
+The rules are those of the Protobuf language guide for updating a message, with Confluent's additions: the file's package and
+the names of message types must stay, and no message or member of a oneof may be removed. Fields are matched by number.
 """
 
 from collections import defaultdict, deque
@@ -54,13 +54,17 @@ class _Types:
     def __init__(self, compiled: Compiled) -> None:
         self.messages: dict[str, _Fields] = {}
         self.map_entries: set[str] = set()
+        self.local_names: dict[str, str] = {}
+        """The name of each message without its package, which may change."""
         self.own: list[str] = []
         """The messages that a record can select: the file's own, or else those of the files that it exports."""
         main = compiled.file
         exported = () if main.message_type else {main.dependency[index] for index in main.public_dependency}
         extensions: list[tuple[Any, Any]] = []
         for file in (*compiled.imports, main):
-            declared = dict(_nested(f".{file.package}" if file.package else "", file.message_type))
+            package = f".{file.package}" if file.package else ""
+            declared = dict(_nested(package, file.message_type))
+            self.local_names |= {name: name.removeprefix(package) for name in declared}
             # ORDER: `_field` looks up the map entries, and an extension needs the message that it extends.
             self.map_entries.update(name for name, message in declared.items() if message.options.map_entry)
             for name, message in declared.items():
@@ -103,20 +107,21 @@ class _Comparison:
     def __init__(self, reader: _Types, writer: _Types) -> None:
         self._reader = reader
         self._writer = writer
-        self._pending: deque[str] = deque()
+        self._pending: deque[tuple[str, str]] = deque()
+        """The names of messages to compare: the reader's, and the writer's."""
 
     def problems(self) -> Iterator[str]:
         """Compare the writer's own messages, and the imported ones that their fields reach."""
         selectable, compared = set(self._reader.own), set()
         for name in self._writer.own:
             if name in selectable:
-                self._pending.append(name)
+                self._pending.append((name, name))
             else:
                 yield f"message {name[1:]}: the writer declares it, but the reader does not"
         while self._pending:
-            if (name := self._pending.popleft()) not in compared:
-                compared.add(name)
-                read, written = self._reader.messages[name], self._writer.messages[name]
+            if (pair := self._pending.popleft()) not in compared:
+                compared.add(pair)
+                name, read, written = pair[0], self._reader.messages[pair[0]], self._writer.messages[pair[1]]
                 yield from self._field_problems(name[1:], read, written)
                 yield from _oneof_problems(name[1:], read, written)
 
@@ -134,9 +139,8 @@ class _Comparison:
             return None
         if not self._can_read(read, written):
             return f"the reader's type is {self._reader.describe(read)}, but the writer's is {self._writer.describe(written)}"
-        if read.is_repeated != written.is_repeated and read.type not in _NEVER_PACKED:
-            side = "reader" if read.is_repeated else "writer"
-            return f"it is repeated only in the {side}, and repeated numbers may be packed"
+        if written.is_repeated and not read.is_repeated and read.type not in _NEVER_PACKED:
+            return "it is repeated only in the writer, and repeated numbers may be packed"
         return None
 
     def _can_read(self, read: _Field, written: _Field) -> bool:
@@ -146,9 +150,10 @@ class _Comparison:
             return True
         is_map = read.type_name in self._reader.map_entries, written.type_name in self._writer.map_entries
         if not any(is_map):
-            if read.type_name == written.type_name:
-                self._pending.append(read.type_name)
-            return read.type_name == written.type_name
+            is_same = self._reader.local_names[read.type_name] == self._writer.local_names[written.type_name]
+            if is_same:
+                self._pending.append((read.type_name, written.type_name))
+            return is_same
         # An entry type is named after its field, which may be renamed. A map also equals a repeated message of that shape.
         ours, theirs = self._reader.messages[read.type_name], self._writer.messages[written.type_name]
         return ours.keys() == theirs.keys() and not any(self._reason(ours[each], theirs[each]) for each in ours)
@@ -162,12 +167,11 @@ def _oneof_problems(message: str, read: _Fields, written: _Fields) -> Iterator[s
         if len(independent) > 1:
             fields = " and ".join(independent.values())
             yield f"oneof {message}.{name}: the writer may set {fields} together, but the reader keeps only one"
-        members = set(numbers)
         for counterpart in [name] if name in written_oneofs else independent:
             for number in written_oneofs.get(str(counterpart), ()):
-                if number not in members:
+                if number not in read:
                     field = f"field {message}.{written[number].name} (number {number})"
-                    yield f"{field}: it is in the writer's oneof {counterpart}, but not in the reader's oneof {name}"
+                    yield f"{field}: it is in the writer's oneof {counterpart}, but the reader does not have it"
 
 
 def _oneofs(fields: _Fields) -> dict[str, list[int]]:

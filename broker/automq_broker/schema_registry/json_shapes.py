@@ -3,12 +3,15 @@
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from decimal import Decimal
 from functools import cached_property
+from types import NoneType
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
 
-from automq_broker.tables.rows.json_parser import TYPE_NAMES
-
+_TYPE_NAMES: Final = {
+    str: "string", bool: "boolean", int: "integer", float: "number", list: "array", dict: "object", NoneType: "null",
+}  # fmt: skip
 _NESTING: Final = frozenset({"properties", "items", "additionalProperties"})
 _STEPS_MAX: Final = 500_000
 """Bounds the time for a schema whose references multiply."""
@@ -71,6 +74,36 @@ class Shape:
             found |= each.schema
         return found
 
+    @property
+    def has_fields(self) -> bool:
+        """Whether an object of this shape is a struct."""
+        return bool(self.names) or self.keywords.get("additionalProperties") is False
+
+    @property
+    def is_map(self) -> bool:
+        """Whether one schema describes all values of an object that has no fields."""
+        values = self.keywords.get("additionalProperties")
+        return isinstance(values, dict) and bool(values) and not self.keywords.get("patternProperties")
+
+    @property
+    def is_decimal(self) -> bool:
+        """Whether the value is a number or a string with the format `decimal`."""
+        is_scalar = self.types and self.types <= {"string", "number", "integer"}
+        return bool(is_scalar) and self.keywords.get("format") == "decimal"
+
+    @property
+    def scale(self) -> int | None:
+        """The number of decimal places of `multipleOf`, or None if the schema has none."""
+        step = self.keywords.get("multipleOf")
+        return max(0, -int(Decimal(str(step)).normalize().as_tuple().exponent)) if type(step) in (int, float) else None
+
+    @property
+    def is_beyond_int64(self) -> bool:
+        """Whether an integer may need more bits. Schemas that passed through a double have 2**63 as int64's limit."""
+        limits = (self.keywords.get(each) for each in ("minimum", "maximum"))
+        is_wide = any(type(each) in (int, float) and abs(float(Decimal(each))) > 2**63 for each in limits if each)
+        return is_wide or self.keywords.get("format") == "uint64"
+
     def _options(self) -> Iterator["Shape"]:
         return (each for options in self.choices for each in options)
 
@@ -99,7 +132,7 @@ def declared_types(schema: dict[str, Any]) -> Types:
     if (declared := schema.get("type")) is not None:
         types = [declared] if isinstance(declared, str) else declared
     elif symbols := [schema["const"]] if "const" in schema else schema.get("enum"):
-        types = [TYPE_NAMES[type(each)] for each in symbols]
+        types = [_TYPE_NAMES[type(each)] for each in symbols]
     else:
         return _ANY_TYPE
     return frozenset(types) - {"null"}
