@@ -114,6 +114,20 @@ def fetch_apicurio() -> Path:
     return _fetch(CACHE.with_name("apicurio") / APICURIO_VERSION / "libs", (), unpack)
 
 
+def fetch_registry_clients() -> Path:
+    """Like `fetch`, for Confluent's schema registry client, and the libraries with which its serializers print schemas.
+
+    Maven Central has that client only inside one of Flink's formats. Wire is its parser of .proto files.
+    """
+    artifacts = (
+        "org.apache.flink:flink-sql-avro-confluent-registry:1.20.0",
+        "org.apache.avro:avro:1.12.1",
+        "com.google.protobuf:protobuf-java:4.34.0",
+        "com.squareup.wire:wire-schema-jvm:5.5.0",
+    )
+    return _fetch(CACHE.with_name("registry-clients") / "7.5.3" / "libs", artifacts)
+
+
 def _of_kafka(*names: str) -> tuple[str, ...]:
     return tuple(f"org.apache.kafka:{name}:{KAFKA_VERSION}" for name in names)
 

@@ -7,7 +7,7 @@ in `tests/fakes`. Adapters translate library exceptions into those of `kernel.er
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, runtime_checkable
+from typing import Any, Concatenate, NamedTuple, ParamSpec, Protocol, TypeVar, runtime_checkable
 
 from automq_broker.kernel.errors import AutomqError, NotMine
 from automq_broker.kernel.ids import NodeId
@@ -198,6 +198,24 @@ class VersionedBucket(Protocol):
 
     keeps_versions: bool
     """Whether the response to the last PUT had a version id. Unlike the bucket's configuration, that needs no permission."""
+
+
+class ObjectLock(NamedTuple):
+    """The retention of an object's current version under S3's Object Lock."""
+
+    mode: str
+    until_ms: int
+
+
+@runtime_checkable
+class LockingBucket(Protocol):
+    """The interface of a bucket client whose store may have Object Lock."""
+
+    async def lock_of(self, key: str) -> ObjectLock | None:
+        """Return an object's lock, or None if it has none or the caller may not read it. Raises NotFound."""
+
+    async def set_lock(self, key: str, lock: ObjectLock) -> None:
+        """Set an object's lock. The store denies a weaker one. Raises NotFound."""
 
 
 class WalDevice(Protocol):

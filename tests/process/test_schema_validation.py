@@ -8,7 +8,12 @@ import pytest
 from automq_broker.schema_registry.formats.model import SCHEMA_BYTES_MAX
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, header_schema_id_serializer
+from confluent_kafka.schema_registry import (
+    Schema,
+    SchemaRegistryClient,
+    header_schema_id_serializer,
+    topic_record_subject_name_strategy,
+)
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from fakes.processes.brokers import cluster_processes
@@ -33,10 +38,12 @@ def cluster(tmp_path_factory):
                 broker.kill()
 
 
-def create_validated_topic(cluster, name):
+def create_validated_topic(cluster, name, configs=None):
     """Create a topic with one partition on each broker."""
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
-    topic = NewTopic(name, 3, replica_assignment=[[1], [2], [3]], config={"automq.schema.validation": "value"})
+    topic = NewTopic(
+        name, 3, replica_assignment=[[1], [2], [3]], config={"automq.schema.validation": "value", **(configs or {})}
+    )
     admin.create_topics([topic])[name].result(30)
 
 
@@ -84,6 +91,29 @@ def test_every_broker_accepts_only_the_ids_of_the_subject(cluster, codec):
         errors = [error_of(producer, topic, partition, **record) for record in (*good, *bad, *good)]
         assert errors == [None] * 3 + [KafkaError.INVALID_RECORD] * 2 + [None] * 3
         assert values_of(cluster, topic, partition) == [record["value"] for record in good] * 2
+
+
+def test_a_topic_with_several_event_types_accepts_the_ids_of_its_record_subjects(cluster):
+    def event(topic, name):
+        schema = json.dumps({"type": "record", "name": name, "namespace": "shop", "fields": []})
+        config = {"subject.name.strategy": topic_record_subject_name_strategy}
+        serializer = AvroSerializer(SchemaRegistryClient({"url": cluster.url}), schema, conf=config)
+        return {"value": serializer({}, SerializationContext(topic, MessageField.VALUE))}
+
+    create_validated_topic(cluster, "stages", {"automq.schema.subject.name.strategy": "TopicRecordNameStrategy"})
+    create_validated_topic(cluster, "plain")
+    records = [
+        event("stages", "Paid"),
+        event("stages", "Sent"),
+        serializer_of(cluster, "stages")(1),
+        event("stages-eu", "Lost"),
+    ]
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    for partition in range(3):
+        assert [error_of(producer, "stages", partition, **each) for each in records] == [None] * 3 + [
+            KafkaError.INVALID_RECORD
+        ]
+    assert error_of(producer, "plain", 0, **event("plain", "Paid")) == KafkaError.INVALID_RECORD
 
 
 def test_transactions_commit_and_abort_on_a_validated_topic(cluster):

@@ -3,11 +3,13 @@
 import os
 import signal
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import quote, urlsplit
 
 import pytest
+from commands.world import automq
 from fakes.processes.broker_process import BrokerProcess
 from fakes.processes.child_process import wait_until
 from fakes.security.certificates import Authority
@@ -102,3 +104,32 @@ def test_missing_ca_bundle_is_refused_in_one_line(tmp_path: Path) -> None:
     line = refusal(BrokerProcess(tmp_path, bucket="s3://bucket?endpoint=https://localhost:1", environment=environment))
     assert "none.pem" in line
     assert "no such file" in line
+
+
+def test_a_backup_extends_the_locks_of_the_objects_that_it_shares(tmp_path: Path, server: SeaweedServer) -> None:
+    (token := tmp_path / "token").write_text("0123456789abcdef" * 2)
+    s3, broker = server.client(), BrokerProcess(tmp_path, settings={"automq.admin.token.file": str(token)})
+    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+
+    def back_up(days: int) -> dict[str, int]:
+        """Make a backup, and return for how many days each object is locked."""
+        lock = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": days}}}
+        s3.put_object_lock_configuration(Bucket="locked", ObjectLockConfiguration=lock)
+        assert produce(broker.bootstrap, "t", [b"record"]) == [b"record"]
+        with server.environment():
+            places = "--from", tmp_path / "data" / "bucket", "--to", server.uri(bucket="locked"), "--keep", 1
+            ended = automq("backup", *places, "--admin", f"http://127.0.0.1:{broker.admin_port}", "--token-file", token)
+        assert "Object Lock protects it until" in ended.out, ended
+        keys = [each["Key"] for each in s3.list_objects_v2(Bucket="locked")["Contents"]]
+        ends = {key: s3.head_object(Bucket="locked", Key=key)["ObjectLockRetainUntilDate"] for key in keys}
+        return {key: round((end.timestamp() - time.time()) / 86_400) for key, end in ends.items()}
+
+    broker.start()
+    try:
+        make_topic(broker.bootstrap, "t")
+        first, second, third = back_up(1), back_up(30), back_up(2)
+    finally:
+        broker.stop()
+    shared = [key for key in first if key in third and key.startswith(("data/", "meta/"))]
+    assert len(shared) > 1
+    assert {(first[key], second[key], third[key]) for key in shared} == {(1, 30, 30)}

@@ -75,10 +75,11 @@ class Job(NamedTuple):
 
 
 class PythonSerdes:
-    """The writer and the reader have separate clients, and so separate caches."""
+    """The writer and the reader have separate clients, and so separate caches, unless they share one."""
 
-    def __init__(self, urls: Sequence[str]) -> None:
-        self._writer, self._reader = (SchemaRegistryClient({"url": ",".join(urls)}) for _ in range(2))
+    def __init__(self, urls: Sequence[str], *, shares_client: bool = False) -> None:
+        self._writer = SchemaRegistryClient({"url": ",".join(urls)})
+        self._reader = self._writer if shares_client else SchemaRegistryClient({"url": ",".join(urls)})
 
     def run(self, jobs: Sequence[Job]) -> list[Any]:
         with ThreadPoolExecutor(len(jobs)) as pool:

@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 import pytest
+from clients.java.guide_support import blocks
+from clients.schema_registry.java_calls import LOGIN_PAGE, java_calls
 from clients.schema_registry.rest_support import Rest, basic, enable_registry, record, referring
 from confluent_kafka import admin as kafka
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
@@ -111,6 +113,18 @@ def test_a_changed_or_deleted_password_stops_working_at_once(site):
     deletion = kafka.UserScramCredentialDeletion("cat", kafka.ScramMechanism.SCRAM_SHA_512)
     site.admin.alter_user_scram_credentials([deletion])["cat"].result(30)
     assert new.send("GET", "/subjects").error == UNAUTHORIZED
+
+
+@pytest.mark.clients
+@pytest.mark.timeout(300)  # the first run downloads the libraries
+def test_java_logs_in_with_a_token_file_as_the_manual_says(site, issuer, tmp_path):
+    (settings,) = blocks(LOGIN_PAGE, "properties")
+    (tmp_path / "ca.crt").write_bytes(site.secured.authority.file.read_bytes())
+    with java_calls(tmp_path, site.anonymous.url, *settings.replace("/etc/kafka", str(tmp_path)).split()) as java:
+        (tmp_path / "token").write_text(issuer.token())
+        assert java("register", subject="java-value", text='"string"') > 0
+        (tmp_path / "token").write_text(issuer.token(sub="bob"))
+        assert java("getId", subject="java-value", text='"string"') == {"error": DENIED[1]}
 
 
 def test_a_bearer_token_has_the_rights_of_its_user(site, issuer):

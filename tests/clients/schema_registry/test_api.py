@@ -15,6 +15,8 @@ from automq_broker.network.limits.login_queue import LOGIN_S
 from automq_broker.schema_registry.formats.model import SCHEMA_BYTES_MAX
 from automq_broker.schema_registry.rest.server import BODY_BYTES_MAX, MEMORY_BYTES_MAX
 from clients.schema_registry.rest_support import MEDIA_TYPE, Rest, enable_registry, record, referring
+from clients.schema_registry.serdes import FORMATS, Job, PythonSerdes
+from confluent_kafka.admin import AdminClient, NewTopic
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, ServerConfig
 from fakes.processes.broker_process import BrokerProcess
 from fakes.processes.child_process import wait_until
@@ -24,8 +26,12 @@ MISPLACED_ITEMS = {"type": "record", "name": "Known", "fields": [{"name": "a", "
 
 
 @pytest.fixture(scope="module")
-def rest(tmp_path_factory) -> Iterator[Rest]:
-    broker = BrokerProcess(tmp_path_factory.mktemp("registry"))
+def broker(tmp_path_factory) -> BrokerProcess:
+    return BrokerProcess(tmp_path_factory.mktemp("registry"))
+
+
+@pytest.fixture(scope="module")
+def rest(broker) -> Iterator[Rest]:
     rest = enable_registry(broker)
     broker.start()
     try:
@@ -80,6 +86,15 @@ def test_lists_have_a_prefix_an_offset_and_a_limit(rest):
         ("DELETE", "/subjects/unknown", None, 404, 40401),
         ("GET", "/subjects/known/versions/2", None, 404, 40402),
         ("POST", "/compatibility/subjects/known/versions/2", record("Known"), 404, 40402),
+        ("POST", "/compatibility/subjects/unknown/versions/1", record("Known"), 404, 40402),
+        ("DELETE", "/config/known", None, 404, 40401),
+        ("DELETE", "/mode/known", None, 404, 40401),
+        ("POST", "/compatibility/subjects/known/versions", {"schema": "{"}, 422, 42201),
+        ("POST", "/subjects/new/versions", {"metadata": {}}, 422, 42201),
+        ("POST", "/subjects/new/versions", record("New") | {"metadata": {"properties": {"a": {}}}}, 422, 42201),
+        ("POST", "/subjects/new/versions", record("New") | {"ruleSet": {"domainRules": [{"kind": "?"}]}}, 422, 42201),
+        ("POST", "/subjects/new/versions", {"schemaType": "JSON", "schema": '{"pattern": "(a"}'}, 422, 42201),
+        ("PUT", "/config", {"compatibilityPolicy": "SOME"}, 422, 42203),
         ("GET", "/schemas/ids/999999", None, 404, 40403),
         ("GET", "/schemas/ids/first", None, 404, 40403),
         ("GET", "/schemas/guids/none", None, 404, 40403),
@@ -88,7 +103,7 @@ def test_lists_have_a_prefix_an_offset_and_a_limit(rest):
         ("DELETE", "/subjects/known/versions/1?permanent=true", None, 404, 40407),
         ("GET", "/config/known", None, 404, 40408),
         ("GET", "/mode/known", None, 404, 40409),
-        ("POST", "/subjects/known/versions", record("Known", required="b"), 409, 409),
+        ("POST", "/subjects/known/versions", record("Known", required="b"), 409, 40901),
         ("POST", "/subjects/known/versions", {"schema": "{"}, 422, 42201),
         ("POST", "/subjects/known", {"schema": json.dumps(MISPLACED_ITEMS)}, 422, 42201),
         ("POST", "/subjects/known/versions", {}, 422, 42201),
@@ -119,6 +134,104 @@ def test_lists_have_a_prefix_an_offset_and_a_limit(rest):
 )
 def test_errors_have_confluents_codes(rest, method, target, body, status, code):
     assert rest.send(method, target, body).error == (status, code)
+
+
+@pytest.mark.parametrize("kind", FORMATS)
+def test_a_python_serializer_and_deserializer_share_one_client(rest, kind):
+    for _ in ("registers the schema", "finds it"):
+        serdes, job = PythonSerdes([rest.url], shares_client=True), Job(kind, f"shared-{kind}", 1)
+        assert serdes.run([job._replace(data=serdes.run([job])[0])]) == [job.value]
+
+
+def test_the_default_context_and_the_servers_metadata_are_served(rest):
+    assert rest.get("/contexts/./subjects/known/versions") == rest.get("/subjects/:.:known/versions") == [1]
+    assert rest.get("/config/:.:") == rest.get("/config")
+    assert rest.get("/v1/metadata/id")["scope"]["clusters"]["kafka-cluster"]
+    assert rest.get("/v1/metadata/version")["version"]
+
+
+def test_a_verbose_compatibility_test_explains_an_invalid_schema(rest):
+    verdict = rest.ok("POST", "/compatibility/subjects/known/versions/latest?verbose=true", {"schema": "{"})
+    assert not verdict["is_compatible"]
+    assert "not valid JSON" in verdict["messages"][0]
+
+
+def test_latest_is_the_highest_live_version_and_a_soft_deletion_keeps_the_settings(rest):
+    rest.ok("PUT", "/config/kept", {"compatibility": "FULL"})
+    rest.ok("PUT", "/mode/kept", {"mode": "READWRITE"})
+    for fields in ("a", "ab"):
+        rest.register("kept", record("Kept", *fields))
+    rest.ok("DELETE", "/subjects/kept/versions/2")
+    assert rest.get("/subjects/kept/versions?deletedAsNegative=true") == [1, -2]
+    assert rest.get("/subjects/kept/versions/latest?deleted=true")["version"] == 1
+    assert rest.send("DELETE", "/subjects/kept/versions/latest?permanent=true").error == (404, 40407)
+    rest.ok("DELETE", "/subjects/kept")
+    assert (rest.get("/config/kept"), rest.get("/mode/kept")) == ({"compatibilityLevel": "FULL"}, {"mode": "READWRITE"})
+    rest.ok("DELETE", "/subjects/kept?permanent=true")
+    assert (rest.send("GET", "/config/kept").status, rest.send("GET", "/mode/kept").status) == (404, 404)
+
+
+def test_metadata_is_changed_alone_and_older_producers_add_no_version(rest):
+    def register(body):
+        return rest.ok("POST", "/subjects/owned/versions", body)["version"]
+
+    def owner(name, **more):
+        return {"metadata": {"properties": {"owner": name}, **more}}
+
+    old, new = record("Owned", "a"), record("Owned", "a", "b")
+    assert [register(each) for each in (old | owner("ann"), new, owner("bob"), old, new)] == [1, 2, 3, 1, 3]
+    assert register(new | owner("ann", tags={}, sensitive=None)) == 2
+    assert [register(new | owner("ann") | {"version": -1}) for _ in range(2)] == [4, 4]
+    assert register(record("Owned", "a", "b", "c")) == 5
+    assert rest.get("/subjects/owned/versions/5")["metadata"]["properties"] == {
+        "owner": "ann",
+        "confluent:version": "5",
+    }
+
+
+def test_the_lenient_policy_lets_an_open_object_gain_properties(rest):
+    def having(**types):
+        properties = {name: {"type": kind} for name, kind in types.items()}
+        return {"schemaType": "JSON", "schema": json.dumps({"type": "object", "properties": properties})}
+
+    rest.register("open", having(a="string"))
+    assert rest.send("POST", "/subjects/open/versions", having(a="string", b="integer")).status == 409
+    rest.ok("PUT", "/config/open", {"compatibilityPolicy": "lenient"})
+    assert rest.get("/config/open") == {"compatibilityPolicy": "LENIENT"}
+    rest.register("open", having(a="string", b="integer"))
+    assert rest.send("POST", "/subjects/open/versions", having(a="integer")).status == 409
+
+
+def test_a_lookup_says_why_a_file_with_a_map_before_nested_messages_is_not_found(rest):
+    text = 'syntax = "proto3"; message Order {{ {} message Line {{}} message Refund {{}} }}'
+    entry = (
+        "repeated TagsEntry tags = 1; message TagsEntry { option map_entry = true; string key = 1; string value = 2; }"
+    )
+    rest.register("lines", {"schemaType": "PROTOBUF", "schema": text.format("map<string, string> tags = 1;")})
+    reply = rest.send("POST", "/subjects/lines", {"schemaType": "PROTOBUF", "schema": text.format(entry)})
+    assert reply.error == (404, 40403)
+    assert "nested messages before its map fields" in reply.body["message"]
+
+
+def test_a_version_that_would_halt_the_topics_table_is_refused(rest, broker):
+    def priced(scale, name="price"):
+        kind = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": scale}
+        fields = [{"name": name, "type": ["null", kind], "default": None}]
+        return {"schema": json.dumps({"type": "record", "name": "Sale", "fields": fields})}
+
+    table = {"automq.table.topic.enable": "true", "automq.table.topic.convert.value.type": "by_schema_id"}
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    admin.create_topics([NewTopic("sales", 1, config=table)])["sales"].result(30)
+    for subject in ("sales-value", "no-table-value"):
+        rest.register(subject, priced(2))
+        rest.register(subject, priced(2, "other"))  # the table keeps the column
+    rest.register("no-table-value", priced(4))
+    reply = rest.send("POST", "/subjects/sales-value/versions", priced(4))
+    assert reply.error == (409, 40901)
+    assert "halt the subject's table: the field price has the type decimal with the scale 4" in reply.body["message"]
+    assert not rest.ok("POST", "/compatibility/subjects/sales-value/versions/latest", priced(4))["is_compatible"]
+    rest.ok("PUT", "/config/sales-value", {"compatibility": "NONE"})
+    rest.register("sales-value", priced(4))
 
 
 def test_deletion_is_soft_and_then_permanent(rest):

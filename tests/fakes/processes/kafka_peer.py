@@ -89,6 +89,12 @@ def iceberg_core_command(version: str, source: Path, *arguments: str) -> list[st
     return [*java, "-cp", f"{_fetch_kafka().fetch_iceberg_core(version)}/*", str(source), *arguments]
 
 
+def registry_client_command(source: Path, *arguments: str) -> list[str]:
+    """Like `iceberg_command`, for a program that uses Confluent's schema registry client, Avro or Protobuf."""
+    java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+    return [*java, "-cp", f"{_fetch_kafka().fetch_registry_clients()}/*", str(source), *arguments]
+
+
 def spark_jars() -> list[Path]:
     """Return the jars with which Spark reads Iceberg tables. Spark has its own logging library."""
     return sorted(each for each in _fetch_kafka().fetch_iceberg_for_spark().iterdir() if "slf4j" not in each.name)

@@ -5,11 +5,14 @@ import functools
 import gc
 import json
 import weakref
+from unittest import mock
 
 import pytest
+from automq_broker.schema_registry.formats import avro
 from automq_broker.schema_registry.store.errors import Code
 from automq_broker.schema_registry.store.ids import HISTORY_MARGIN
-from automq_broker.schema_registry.store.model import LATEST, Config, Level, Mode, Reference, Schema, Show
+from automq_broker.schema_registry.store.model import LATEST, VERSIONS_MAX, Config, Level, Mode, Reference, Schema, Show
+from automq_broker.schema_registry.store.rules import COMPARED_MAX
 from automq_broker.schema_registry.store.state import State
 from fakes.engine.engine_world import World
 from fakes.virtual_time import run_virtual
@@ -282,3 +285,55 @@ def test_a_large_registry_is_loaded_in_slices(monkeypatch):
     monkeypatch.setattr(State, "apply", counting)
     run_virtual(scenario())
     assert max(applied) <= 500
+
+
+CONFLUENTS_GUID, EARLIER_GUID = "60825139-86f7-29dd-4b6d-a9fe8f410b58", "fdf9fbf2-8a7c-474c-cb1a-007a503d05bf"
+"""The GUIDs that Confluent's registry 8.3.1 and release 304ba549 gave to "string" with the property owner=shop."""
+
+
+@pytest.mark.parametrize("stored", [{}, {"guid": EARLIER_GUID}], ids=["by Confluent", "by 304ba549"])
+def test_a_schema_with_metadata_is_found_by_each_guid_that_it_has_had(stored):
+    async def run():
+        async with World().life() as life:
+            await life.start()
+            row = foreign_version(
+                "a", 1, 7, Schema("AVRO", '"string"'), metadata={"properties": {"owner": "shop"}}, **stored
+            )
+            await append(await create_topic(life), row)
+            registry = await serving(life)
+            assert (await registry.version("a", 1)).guid == stored.get("guid", CONFLUENTS_GUID)
+            await registry.delete_version("a", 1)  # it stores the GUID
+            assert await registry.ids_of("a") == [(7, CONFLUENTS_GUID), (7, EARLIER_GUID)]
+            for guid in (CONFLUENTS_GUID, EARLIER_GUID):
+                assert (await registry.by_guid(guid))[0].id == 7
+            await registry.delete_version("a", 1, permanent=True)
+            for guid in (CONFLUENTS_GUID, EARLIER_GUID):
+                with fails_with(Code.SCHEMA_NOT_FOUND):
+                    await registry.by_guid(guid)
+
+    run_virtual(run())
+
+
+def test_a_subject_at_its_limit_serves_its_versions_without_parsing_them_all_and_takes_no_more():
+    def indented(schema):
+        return schema.with_text(json.dumps(json.loads(schema.text), indent=1))
+
+    async def run():
+        async with World().life() as life:
+            await life.start()
+            partition, numbers = await create_topic(life), range(1, VERSIONS_MAX + 1)
+            for start in numbers[::1000]:
+                some = range(start, start + 1000)
+                await append(partition, *(foreign_version("a", n, n, indented(record("A", f"x{n}y"))) for n in some))
+            registry = await serving(life)
+            with mock.patch.object(avro, "parse", wraps=avro.parse) as parse:
+                assert (await registry.register("a", record("A", "x1y"))).version == 1
+                with fails_with(Code.OPERATION_NOT_PERMITTED):
+                    await registry.register("a", record("A"))
+            assert parse.call_count <= COMPARED_MAX + 3
+            assert (
+                await registry.delete_subject("a") == await registry.delete_subject("a", permanent=True) == [*numbers]
+            )
+            assert (await registry.register("a", record("A"))).version == 1
+
+    run_virtual(run())

@@ -26,6 +26,7 @@ from automq_broker.contract.restore import EXIT_DAMAGED, EXIT_NOT_PRUNED
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.offline.backup.contents import last_intact, read_contents, states_of
 from automq_broker.offline.backup.copy import Backup, back_up
+from automq_broker.offline.backup.locks import extend_locks
 from automq_broker.offline.backup.prune import Pruning, prune
 from automq_broker.offline.backup.target import list_backups, read_floor, read_owner
 from automq_broker.offline.damage import summary
@@ -67,13 +68,14 @@ def make_backup(
             )
         except Corrupt as error:
             raise Damaged(f"no backup was made, because the point is damaged: {error}") from error
-    pruning, failure = backup.pruning, None
+    pruning, failure, locked_until_ms = backup.pruning, None, None
     try:
+        locked_until_ms = run_offline(_extend_locks(target, key))  # ORDER: older backups stay if this fails
         if keep is not None:
             pruning = run_offline(_prune(target, keep, backup.point)).after(pruning)
     except (Refused, Corrupt) as error:
         failure = error
-    _print_result(backup, pruning, time.monotonic() - start, as_json)
+    _print_result(backup, pruning, locked_until_ms, time.monotonic() - start, as_json)
     if damage := _damage(backup):
         if failure is not None:
             click.echo(f"Warning: pruning failed: {failure}", err=True)
@@ -127,6 +129,11 @@ async def _copy(source: str, target: str, key: str, bar: Bar, *, keep: int | Non
         )
 
 
+async def _extend_locks(target: str, key: str) -> int | None:
+    async with bucket_at(target) as bucket:
+        return await extend_locks(bucket, key)
+
+
 async def _prune(target: str, keep: int, made: int) -> Pruning:
     async with bucket_at(target) as bucket:
         return await prune(bucket, keep, made)
@@ -149,7 +156,7 @@ async def _describe(target: str) -> tuple[str | None, list[dict[str, Any]]]:
         return cluster_id, backups
 
 
-def _print_result(backup: Backup, pruning: Pruning, seconds: float, as_json: bool) -> None:
+def _print_result(backup: Backup, pruning: Pruning, locked_until_ms: int | None, seconds: float, as_json: bool) -> None:
     if pruning.locked_objects:
         click.echo(
             f"Warning: the target denied the deletion of {pruning.locked_objects} objects. They are locked, or the right "
@@ -164,13 +171,17 @@ def _print_result(backup: Backup, pruning: Pruning, seconds: float, as_json: boo
         click.echo(f"Lost: {loss}", err=True)
     if as_json:
         result = {name: value for name, value in asdict(backup).items() if name != "pruning"}
-        print_json(result | asdict(pruning) | {"seconds": round(seconds, 2)}, is_line=True)
+        print_json(
+            result | asdict(pruning) | {"locked_until_ms": locked_until_ms, "seconds": round(seconds, 2)}, is_line=True
+        )
         return
     click.echo(
         f"Backup {backup.point} of cluster {backup.cluster_id} is {'incomplete' if backup.losses else 'complete'}: "
         f"{backup.objects} objects, {size_text(backup.bytes)}. Copied {size_text(backup.copied_bytes)} and checked "
         f"{size_text(backup.checked_bytes)} of older objects in {age_text(seconds * 1000)}."
     )
+    if locked_until_ms is not None:
+        click.echo(f"Object Lock protects it until {time_text(locked_until_ms)}.")
     if pruning.last_intact is not None:
         click.echo(f"Kept backup {pruning.last_intact}, because it is the last intact one.")
     if pruning.deleted_objects:

@@ -10,11 +10,12 @@ A target is a bucket prefix with these keys:
     backup/damaged/<key>    says that this object is damaged or missing, and that the source could not replace it
     backup/checked/...      says how far the read-back has come
 
-A run has three steps:
+A run has four steps:
 
 1. `copy` makes the backup. It leaves out objects that are damaged in the source, and marks them.
 2. `read_back` checks a share of the older objects, and repairs them from the source.
-3. `prune` deletes old backups, except the last intact one. It also runs when a copy fails, since the target may be full.
+3. `locks` extends the locks of shared objects, if the target has Object Lock.
+4. `prune` deletes old backups, except the last intact one. It also runs when a copy fails, since the target may be full.
 
 No key is overwritten, except to replace a damaged object. Runs take no lock: `prune` explains why they may overlap.
 `target` reads and writes these keys, and `contents` says which backups are intact.

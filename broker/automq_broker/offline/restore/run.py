@@ -218,7 +218,10 @@ async def _points(source: DeadlineBucket, rng: Random) -> list[ListedPoint]:
 async def _point_key(source: DeadlineBucket, request: RestoreRequest, rng: Random) -> str:
     listed = await _points(source, rng)
     if not listed:
-        raise Refused(f"{request.source} has no restore point or backup: wrong bucket or prefix?")
+        raise Refused(
+            f"{request.source} has no restore point or backup: wrong bucket or prefix? If its objects were deleted, a "
+            "bucket with versioning may still have them"
+        )
     if not (matching := [each for each in listed if request.point in (None, each.number)]):
         numbers = ", ".join(str(each.number) for each in listed[-20:])
         raise Refused(f"{request.source} has no restore point {request.point}; its latest are {numbers}")

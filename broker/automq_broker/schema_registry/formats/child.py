@@ -62,7 +62,7 @@ class Child:
                     existing = _format(source.type).columns(source) | existing
                 if columns.keys() <= existing.keys():
                     break
-            return _shortened(list(table_columns.conflicts(existing, columns, is_json=new.type is SchemaType.JSON)))
+            return _shortened(list(table_columns.conflicts(existing, columns, is_avro=new.type is SchemaType.AVRO)))
 
     def resolved(self, source: Source) -> str:
         with _reporting_limits():

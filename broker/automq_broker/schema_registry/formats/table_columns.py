@@ -24,10 +24,11 @@ _FITS: Final = {
     "long": ("int", "float", "double"),
     "float": ("double",),
     "double": ("float",),
+    "map<int>": ("map<long>",),
 }
 """The columns of other types that the values of a type fit, or that widen for them."""
-_JSON_STRINGS: Final = {"string", "date", "timestamp", "timestamptz"}
-"""A JSON string may gain or lose its format, and keeps its column."""
+_TEXT_AND_TIMES: Final = {"string", "date", "timestamp", "timestamptz"}
+"""Except in Avro, a table converts text for a column of times, and times for a column of text."""
 
 _CONNECT, _TIME = "org.apache.kafka.connect.data.", "io.debezium.time."
 _CONNECT_DECIMAL: Final = f"{_CONNECT}Decimal"
@@ -105,13 +106,13 @@ def decimal_of_parameters(precision: object, scale: object) -> Column:
         return Column(ANY_TYPE)
 
 
-def conflicts(old: Columns, new: Columns, *, is_json: bool) -> Iterator[str]:
+def conflicts(old: Columns, new: Columns, *, is_avro: bool) -> Iterator[str]:
     """Yield why the values of the new columns do not fit the old ones."""
     for path, kind in new.items():
         if kind == GROUP:
             yield f"the field {'.'.join(path)} is a group"
         elif (column := old.get(path, kind)) != kind and ANY_TYPE not in (column, kind):
-            is_text_or_time = is_json and "string" in (column, kind) and {column, kind} <= _JSON_STRINGS
+            is_text_or_time = not is_avro and "string" in (column, kind) and {column, kind} <= _TEXT_AND_TIMES
             if column not in _FITS.get(kind, ()) and not is_text_or_time:
                 yield f"the field {'.'.join(path)} has the type {_shown(kind)}, but its column has the type {_shown(column)}"
 

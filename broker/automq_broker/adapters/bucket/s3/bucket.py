@@ -20,6 +20,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
 from functools import partial
 from hashlib import sha256
 from typing import Any
@@ -56,6 +57,7 @@ from automq_broker.ports import (
     Buffer,
     CopyUnsupported,
     NotFound,
+    ObjectLock,
     ObjectStat,
     Part,
     PreconditionFailed,
@@ -147,6 +149,16 @@ class S3Bucket(ThreadedBucket):
             raise CopyUnsupported(f"the store has no conditional multipart uploads: {self._multipart_flaw}")
         composition = Composition(self._multipart_target(key, PARTS_AT_ONCE), parts, self._prefix, self._get)
         await self._writers.write(partial(self._compose, composition), on_cancel=composition.cancel)
+
+    async def lock_of(self, key: str) -> ObjectLock | None:
+        """See LockingBucket.lock_of."""
+        found = await self._controllers.read(partial(self._head_object, key))
+        mode, until = found.get("ObjectLockMode"), found.get("ObjectLockRetainUntilDate")
+        return ObjectLock(mode, round(until.timestamp() * 1000)) if mode and until else None
+
+    async def set_lock(self, key: str, lock: ObjectLock) -> None:
+        """See LockingBucket.set_lock."""
+        await self._controllers.write(partial(self._set_lock, key, lock))
 
     async def close(self) -> None:
         """Release threads and connections. Running calls are allowed to finish."""
@@ -301,11 +313,18 @@ class S3Bucket(ThreadedBucket):
         return str(required_field(response, "ETag", f"put {key}"))
 
     def _head(self, key: str) -> ObjectStat:
+        return stat_of(key, self._head_object(key), "ContentLength", f"head {key}")
+
+    def _head_object(self, key: str) -> Any:
         self._count("head")
-        subject = f"head {key}"
-        with self._absence_checked(key), self._request(subject):
-            found = self._control.head_object(Bucket=self.location.bucket, Key=self._prefix + key)
-        return stat_of(key, found, "ContentLength", subject)
+        with self._absence_checked(key), self._request(f"head {key}"):
+            return self._control.head_object(Bucket=self.location.bucket, Key=self._prefix + key)
+
+    def _set_lock(self, key: str, lock: ObjectLock) -> None:
+        self._count("put")
+        retention: Any = {"Mode": lock.mode, "RetainUntilDate": datetime.fromtimestamp(lock.until_ms / 1000, UTC)}
+        with self._request(f"extend the lock of {key}"):
+            self._control.put_object_retention(Bucket=self.location.bucket, Key=self._prefix + key, Retention=retention)
 
     @contextmanager
     def _request(self, subject: str) -> Iterator[None]:
