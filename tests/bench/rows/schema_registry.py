@@ -16,7 +16,7 @@ import random
 import ssl
 import time
 from bisect import bisect
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -27,6 +27,7 @@ from typing import Any
 from unittest.mock import patch
 
 from automq_broker.schema_registry.formats.model import SCHEMA_BYTES_MAX
+from automq_broker.schema_registry.store.model import VERSIONS_MAX
 from automq_broker.wire.apis import k45_alter_partition_reassignments as k45
 from bench.cluster import Cluster, cluster_of
 from bench.comparison import (
@@ -65,11 +66,13 @@ _HEADERS = {
     "Content-Type": "application/vnd.schemaregistry.v1+json",
 }
 _at_most = partial(Demand, is_least=False)
+_Version = tuple[str, str, int, str]
+"""The format, the topic, the number and the text of a version."""
 
 
 def schema_registry(bench: Bench) -> list[Row]:
     """Run all rows of the registry."""
-    with _registry(bench) as registry:
+    with _registry(bench, _usual_versions()) as registry:
         usual = repeat(bench, registry.move_and_use)
         large = repeat(bench, registry.check_largest_schemas)
     parts = f"child process: {by_round(usual, 'child_mib')}; block cache: {by_round(usual, 'cache_mib')}"
@@ -82,7 +85,37 @@ def schema_registry(bench: Bench) -> list[Row]:
     for kind, name in _FORMATS.items():
         rows.append(figure_row(f"registration, {name}, p50", "ms", usual, f"{kind}_ms", _at_most(must=100, aim=20)))
     figure = "longest ack while schemas of the maximum size are checked"
-    return [*rows, worst_row(figure, "ms", large, "ack_ms", _at_most(must=250, aim=50)), *_validation(bench)]
+    return [
+        *rows,
+        worst_row(figure, "ms", large, "ack_ms", _at_most(must=250, aim=50)),
+        *_at_the_limit(bench),
+        *_validation(bench),
+    ]
+
+
+def _at_the_limit(bench: Bench) -> list[Row]:
+    """Measure subjects whose versions all have the same fields, which is the worst case for finding an equal one."""
+
+    def measure() -> Figures:
+        versions = ((kind, kind, n, _revision(kind, n)) for kind in _FORMATS for n in range(1, VERSIONS_MAX))
+        with _registry(bench, versions) as registry:
+            return registry.fill_and_delete()
+
+    rounds, full = repeat(bench, measure), f"a subject with {VERSIONS_MAX} versions"
+    return [
+        *(
+            figure_row(f"first registration in {full}, {name}", "ms", rounds, kind, _at_most(must=2000, aim=500))
+            for kind, name in _FORMATS.items()
+        ),
+        worst_row(f"longest ack while {full} is deleted", "ms", rounds, "ack_ms", _at_most(must=250, aim=50)),
+    ]
+
+
+def _revision(kind: str, number: int) -> str:
+    text = _schema(kind, "Order", _FIELDS)
+    if kind == "PROTOBUF":
+        return f'{text}option java_package = "shop.v{number}";'
+    return _json(json.loads(text) | {"doc" if kind == "AVRO" else "description": f"revision {number}"})
 
 
 def _schema(kind: str, name: str, fields: int) -> str:
@@ -119,8 +152,8 @@ def _registration(kind: str, name: str, fields: int) -> tuple[str, bytes]:
     ).encode()
 
 
-def _call(connection: http.client.HTTPConnection, path: str, body: bytes | None = None) -> bytes:
-    connection.request("POST" if body else "GET", path, body, _HEADERS)
+def _call(connection: http.client.HTTPConnection, path: str, body: bytes | None = None, method: str = "GET") -> bytes:
+    connection.request("POST" if body else method, path, body, _HEADERS)
     response = connection.getresponse()
     content = response.read()
     assert response.status == 200, f"{path}: {response.status} {content[:500]!r}"
@@ -197,22 +230,40 @@ class _Registry:
         for kind in _FORMATS:
             fields = _fields_max(kind, name + kind)
             requests += [_registration(kind, name + kind, each) for each in (fields - 1, fields)]
-        self.cluster.make_topic(name, [leader])
+        with self.connect(leader) as connection:
+            ack_ms, times = self._longest_ack_ms(name, lambda: [_timed_ms(connection, *each) for each in requests])
+        return {"ack_ms": ack_ms, "longest_registration_ms": max(times)}
+
+    def fill_and_delete(self) -> Figures:
+        """Register the last version of each format's subject, and then delete the subjects softly and permanently."""
+        with self.connect(self.leader()) as connection:
+            _call(connection, "/subjects")  # connects, logs in and waits for the load
+            figures = {}
+            for kind in _FORMATS:
+                body = _json({"schemaType": kind, "schema": _revision(kind, VERSIONS_MAX)}).encode()
+                figures[kind] = _timed_ms(connection, f"/subjects/{kind}-value/versions", body)
+            paths = [f"/subjects/{kind}-value{query}" for kind in _FORMATS for query in ("", "?permanent=true")]
+            ack_ms, _ = self._longest_ack_ms(
+                "beside", lambda: [_call(connection, each, method="DELETE") for each in paths]
+            )
+        return figures | {"ack_ms": ack_ms}
+
+    def _longest_ack_ms(self, name: str, work: Callable[[], list[Any]]) -> tuple[float, list[Any]]:
+        """Run work while a producer writes to a new topic on the registry's leader. Also return its result."""
+        self.cluster.make_topic(name, [self.leader()])
         ticker = Ticker(self.cluster.bootstrap, name, [0])
         try:
             wait_until(lambda: bool(ticker.answers()), 30, "the first ack")
             start = time.monotonic()
-            with self.connect(leader) as connection:
-                longest_ms = max(_timed_ms(connection, *each) for each in requests)
+            result = work()
         finally:
             answers = ticker.stop()
         assert ticker.errors == []
-        ack_s = max(each.acked - each.sent for each in answers if each.sent >= start)
-        return {"ack_ms": 1000 * ack_s, "longest_registration_ms": longest_ms}
+        return 1000 * max(each.acked - each.sent for each in answers if each.sent >= start), result
 
 
 @contextmanager
-def _registry(bench: Bench) -> Iterator[_Registry]:
+def _registry(bench: Bench, versions: Iterable[_Version]) -> Iterator[_Registry]:
     """Start a cluster, fill `_schemas` as another registry would have, and restart it with the registry on."""
     with ExitStack() as stack:
         stack.enter_context(patch.dict(os.environ, ENVIRONMENT))
@@ -222,7 +273,7 @@ def _registry(bench: Bench) -> Iterator[_Registry]:
         servers = [stack.enter_context(secured(broker, protocols)) for broker in cluster.brokers]
         idle_mib = min(sum(_rss_mib(each)) for each in cluster.brokers)
         cluster.make_topic("_schemas", [1], {"cleanup.policy": "compact", "max.message.bytes": str(4 << 20)})
-        _fill(cluster.bootstrap)
+        _fill(cluster.bootstrap, versions)
         for broker, port in zip(cluster.brokers, free_ports(len(servers)), strict=True):
             broker.stop()
             broker.settings |= {**_enabled(port), "automq.schema.registry.listener": "SASL_SSL"}
@@ -236,13 +287,17 @@ def _enabled(port: int) -> dict[str, str]:
     return {"automq.schema.registry.enable": "true", "automq.schema.registry.port": str(port)}
 
 
-def _fill(bootstrap: str) -> None:
-    producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
+def _usual_versions() -> Iterator[_Version]:
     for index in range(_SUBJECTS * _VERSIONS):
         earlier, subject = divmod(index, _SUBJECTS)
         kind, name = _format_of(subject), f"Orders{subject}"
-        named = {"subject": f"{name}-value", "version": earlier + 1}
-        schema = _schema(kind, name, _FIELDS + earlier + 1)
+        yield kind, name, earlier + 1, _schema(kind, name, _FIELDS + earlier + 1)
+
+
+def _fill(bootstrap: str, versions: Iterable[_Version]) -> None:
+    producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
+    for index, (kind, name, number, schema) in enumerate(versions):
+        named = {"subject": f"{name}-value", "version": number}
         value = {**named, "id": index + 1, "schemaType": kind, "schema": schema, "deleted": False}
         producer.produce("_schemas", _json(value), _json({"keytype": "SCHEMA", **named, "magic": 1}))
     assert producer.flush(60) == 0

@@ -1,5 +1,5 @@
 // Makes the calls of Confluent's serializers: one JSON request per line of input, and one JSON answer per line of output.
-// The test adds the manual's TokenFile, and the prefix under which Flink has Confluent's classes.
+// The test adds the prefix under which Flink has Confluent's classes.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;

@@ -103,7 +103,8 @@ class Rules:
         return [f"The new schema would halt the subject's table: {each}" for each in reasons]
 
     def _latest_sources(self, subject: str) -> Steps[list[Source]]:
-        found, size = [], 0
+        found: list[Source] = []
+        size = 0
         for version in self._state.versions(subject)[: -COMPARED_MAX - 1 : -1]:
             source = self._source(version.schema)
             size += (own := len(source.text) + sum(map(len, source.references.values())))
