@@ -212,7 +212,7 @@ class LockingBucket(Protocol):
     """The interface of a bucket client whose store may have Object Lock."""
 
     async def lock_of(self, key: str) -> ObjectLock | None:
-        """Return an object's lock, or None if it has none or the caller may not read it. Raises NotFound."""
+        """Return an object's lock, or None if it has none. Raises NotFound, and BucketDenied if that is hidden."""
 
     async def set_lock(self, key: str, lock: ObjectLock) -> None:
         """Set an object's lock. The store denies a weaker one. Raises NotFound."""

@@ -68,9 +68,12 @@ public class Calls {
                 return client.getSchemaById(id).rawSchema().toString();
             case "getMetadata":
                 return client.getLatestSchemaMetadata(subject).getMetadata().getProperties();
-            case "read": // a record without fields, with a schema that has added one
+            case "read": // a record without fields, with a schema that has added one, in Avro 1.11 and 1.12
                 Schema writer = new Schema.Parser().parse(request.get("writer").asText());
                 Schema reader = new Schema.Parser().parse(text);
+                var older = new org.apache.flink.avro.shaded.org.apache.avro.generic.GenericDatumReader<>(
+                    new AvroSchema(writer.toString()).rawSchema(), new AvroSchema(text).rawSchema());
+                older.read(null, org.apache.flink.avro.shaded.org.apache.avro.io.DecoderFactory.get().binaryDecoder(new byte[0], null));
                 var decoder = DecoderFactory.get().binaryDecoder(new byte[0], null);
                 return new GenericDatumReader<>(writer, reader).read(null, decoder) != null;
             case "parseProto":

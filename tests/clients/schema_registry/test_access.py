@@ -127,6 +127,20 @@ def test_java_logs_in_with_a_token_file_as_the_manual_says(site, issuer, tmp_pat
         assert java("getId", subject="java-value", text='"string"') == {"error": DENIED[1]}
 
 
+def test_the_resolved_format_needs_the_right_to_read_the_references(site, issuer):
+    ann, eve = (
+        replace(site.anonymous, headers={"Authorization": f"Bearer {issuer.token(sub=each)}"})
+        for each in ("ann", "eve")
+    )
+    ann.register("salary", record("Salary", "amount"))
+    target = f"/schemas/ids/{ann.register('staff-value', referring('Staff', 'Salary', 'salary'))}"
+    site.allow("eve", "READ", "staff")
+    assert "amount" in ann.get(f"{target}?format=resolved")["schema"]
+    assert "amount" not in eve.get(target)["schema"]
+    for each in (target, "/subjects/staff-value/versions/1"):
+        assert eve.send("GET", f"{each}?format=resolved").error == DENIED
+
+
 def test_a_bearer_token_has_the_rights_of_its_user(site, issuer):
     def bearer(**claims) -> Rest:
         return replace(site.anonymous, headers={"Authorization": f"Bearer {issuer.token(**claims)}"})

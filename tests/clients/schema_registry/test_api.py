@@ -1,11 +1,13 @@
 """The routes, status codes and limits of the registry's REST API, on one broker without logins."""
 
+import hashlib
 import json
 import select
 import socket
 import subprocess
 import sys
 import time
+import uuid
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 
@@ -189,6 +191,35 @@ def test_metadata_is_changed_alone_and_older_producers_add_no_version(rest):
     }
 
 
+def test_rules_that_were_removed_can_be_set_again(rest):
+    rules = {"ruleSet": {"domainRules": [{"name": "a", "type": "CEL"}]}}
+    for body in (record("Ruled"), rules, {"ruleSet": {}}, rules, rules):
+        rest.register("ruled", body)
+    assert rest.get("/subjects/ruled/versions/latest").items() >= {"version": 4, **rules}.items()
+
+
+def test_proto2_and_an_edition_have_different_ids_and_javas_text_finds_either(rest):
+    body = "enum Color { RED = 0; } message M { optional Color c = 1; }"
+    texts = f'syntax = "proto2"; {body}', f'edition = "2023"; {body.replace("optional", "")}'
+    ids = []
+    for text in texts:
+        ids.append(rest.register("colors", {"schemaType": "PROTOBUF", "schema": text}))
+        rest.register(f"colors-{ids[-1]}", {"schemaType": "PROTOBUF", "schema": text})
+        assert (
+            rest.ok("POST", f"/subjects/colors-{ids[-1]}", {"schemaType": "PROTOBUF", "schema": body})["id"] == ids[-1]
+        )
+    assert ids[0] != ids[1]
+
+
+def test_an_import_keeps_the_guid_that_its_source_gave_or_derived(rest):
+    rest.ok("PUT", "/mode/guids", {"mode": "IMPORT"})
+    text, given = "message Imported{}", str(uuid.UUID(int=1))
+    rest.register("guids", {"schemaType": "PROTOBUF", "schema": text, "id": 5001})
+    rest.register("guids", record("Guids") | {"id": 5002, "guid": given})
+    derived = uuid.UUID(bytes=hashlib.md5(text.encode(), usedforsecurity=False).digest())
+    assert [rest.get(f"/schemas/guids/{each}/ids")[0]["id"] for each in (derived, given)] == [5001, 5002]
+
+
 def test_the_lenient_policy_lets_an_open_object_gain_properties(rest):
     def having(**types):
         properties = {name: {"type": kind} for name, kind in types.items()}
@@ -226,10 +257,14 @@ def test_a_version_that_would_halt_the_topics_table_is_refused(rest, broker):
         rest.register(subject, priced(2))
         rest.register(subject, priced(2, "other"))  # the table keeps the column
     rest.register("no-table-value", priced(4))
+    rest.register("sales-Sale", priced(2))
+    assert rest.send("POST", "/subjects/sales-Sale/versions", priced(4)).status == 409
     reply = rest.send("POST", "/subjects/sales-value/versions", priced(4))
     assert reply.error == (409, 40901)
     assert "halt the subject's table: the field price has the type decimal with the scale 4" in reply.body["message"]
     assert not rest.ok("POST", "/compatibility/subjects/sales-value/versions/latest", priced(4))["is_compatible"]
+    rest.ok("DELETE", "/subjects/sales-value")
+    assert rest.send("POST", "/subjects/sales-value/versions", priced(4)).status == 409
     rest.ok("PUT", "/config/sales-value", {"compatibility": "NONE"})
     rest.register("sales-value", priced(4))
 

@@ -7,11 +7,15 @@ from base64 import b64encode
 import pytest
 from clients.schema_registry.java_calls import java_calls
 from clients.schema_registry.rest_support import enable_registry, record
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewTopic
 from fakes.processes.broker_process import BrokerProcess
 
 pytestmark = [pytest.mark.clients, pytest.mark.timeout(300)]  # the first run downloads the libraries
 
 SEEDS = range(100)
+STORED = {1: 'edition = "2023";\nmessage M {}', 2: "message M { optional double a = 1 [default = 1e+20]; }"}
+"""Texts as release 304ba549 has stored them, by id."""
 RESERVED = {"doc": "größe", "name": "x", "size": 3, "aliases": ["y"], "namespace": "n", "symbols": [], "items": "int"}
 DEFAULTS = {
     "double": [0, 0.1, "0.0", "1e3", "NaN", 1e20, "DIGITS"],
@@ -26,6 +30,17 @@ DEFAULTS = {
 @pytest.fixture(scope="module")
 def rest(tmp_path_factory):
     broker = BrokerProcess(tmp_path_factory.mktemp("registry"))
+    broker.start()
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    admin.create_topics([NewTopic("_schemas", 1, config={"cleanup.policy": "compact"})])["_schemas"].result(30)
+    producer = Producer({"bootstrap.servers": broker.bootstrap})
+    for number, text in STORED.items():
+        key = {"keytype": "SCHEMA", "subject": "stored", "version": number, "magic": 1}
+        producer.produce(
+            "_schemas", json.dumps({"id": number, "schemaType": "PROTOBUF", "schema": text}), json.dumps(key)
+        )
+    assert producer.flush(30) == 0
+    broker.stop()
     rest = enable_registry(broker)
     broker.start()
     try:
@@ -168,3 +183,7 @@ def test_java_parses_the_protobuf_text_and_descriptor_that_the_registry_serves(r
     if "import" not in text:
         descriptor = rest.get(f"/schemas/ids/{registered}?format=serialized")["schema"]
         assert java("decodeProto", text=descriptor, record=b64encode(b"\x0a\x01a").decode()) == 'line1: "a"\n'
+
+
+def test_java_parses_the_texts_that_an_earlier_release_has_stored(java):
+    assert [java("parseProto", id=each) for each in STORED] == [["M"], ["M"]]

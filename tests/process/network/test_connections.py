@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from clients.schema_registry.rest_support import enable_registry
 from confluent_kafka.admin import AdminClient, NewTopic
 from fakes.processes.broker_process import BrokerProcess
 from fakes.processes.brokers import cluster_processes
@@ -166,3 +167,19 @@ def test_idle_connections_leave_open_files_for_the_bucket(tmp_path: Path) -> Non
         admin.create_topics([NewTopic("meanwhile", 1, 1)])["meanwhile"].result(20)
     assert broker.terminate() == 0
     assert "lowers max.connections" in (tmp_path / "broker.log").read_text()
+
+
+def test_the_connections_of_the_schema_registry_share_those_files(tmp_path: Path) -> None:
+    broker = WithFewFiles(tmp_path, settings=SETTINGS)
+    rest = enable_registry(broker)
+    broker.start()
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap})
+    admin.create_topics([NewTopic("before", 1, 1)])["before"].result(20)
+    with contextlib.ExitStack() as stack:
+        for _ in range(200):
+            stack.enter_context(socket.create_connection(("127.0.0.1", rest.port), 20))
+        answered = [is_answered(stack.enter_context(connect(broker))) for _ in range(300)]
+        assert 132 < sum(answered) < 144
+        admin.create_topics([NewTopic("meanwhile", 1, 1)])["meanwhile"].result(20)
+    assert broker.terminate() == 0
+    assert "Too many open files" not in (tmp_path / "broker.log").read_text()

@@ -303,7 +303,7 @@ def test_a_schema_with_metadata_is_found_by_each_guid_that_it_has_had(stored):
             registry = await serving(life)
             assert (await registry.version("a", 1)).guid == stored.get("guid", CONFLUENTS_GUID)
             await registry.delete_version("a", 1)  # it stores the GUID
-            assert await registry.ids_of("a") == [(7, CONFLUENTS_GUID), (7, EARLIER_GUID)]
+            assert set(dict(await registry.ids_of("a")).values()) == {CONFLUENTS_GUID, EARLIER_GUID}
             for guid in (CONFLUENTS_GUID, EARLIER_GUID):
                 assert (await registry.by_guid(guid))[0].id == 7
             await registry.delete_version("a", 1, permanent=True)

@@ -131,7 +131,10 @@ async def _copy(source: str, target: str, key: str, bar: Bar, *, keep: int | Non
 
 async def _extend_locks(target: str, key: str) -> int | None:
     async with bucket_at(target) as bucket:
-        return await extend_locks(bucket, key)
+        try:
+            return await extend_locks(bucket, key, lambda text: click.echo(f"Warning: {text}.", err=True))
+        except Refused as error:
+            raise Refused(f"it did not begin, because the backup's locks could not be extended: {error}") from error
 
 
 async def _prune(target: str, keep: int, made: int) -> Pruning:

@@ -131,7 +131,8 @@ class _Resolution(ReaderWriterCompatibilityChecker):
                 if written is not None:
                     yield from self.explain(field.type, written.type, f"{path}.{field.name}")
                 elif not field.has_default:
-                    yield f"{path}.{field.name}: the reader's field has no valid default, and the writer lacks it"
+                    hint = " (a union's default must fit its first type)" if isinstance(field.type, UnionSchema) else ""
+                    yield f"{path}.{field.name}: the reader's field has no valid default{hint}, and the writer lacks it"
 
 
 def _field_pairs(reader: RecordSchema, writer: RecordSchema) -> Iterator[tuple[Field, Field | None]]:

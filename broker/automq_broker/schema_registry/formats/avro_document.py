@@ -186,9 +186,9 @@ class AvroDocument:
         return result
 
     def _is_valid_default(self, value: Any, form: Any, space: str) -> bool:
-        """Return whether Java can read a default as a value of this type. It may fit any branch of a union."""
+        """Return whether Java can read a default as a value of this type. Before Avro 1.12, only a first branch counts."""
         if isinstance(form, list):
-            return any(self._is_valid_default(value, branch, space) for branch in form)
+            return bool(form) and self._is_valid_default(value, form[0], space)
         definition, full = self.definition(form, space)
         kind = definition["type"]
         if not isinstance(value, _DEFAULT_TYPES[kind]) or isinstance(value, bool) != (kind == "boolean"):

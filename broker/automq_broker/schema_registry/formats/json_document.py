@@ -21,7 +21,9 @@ _DRAFTS: Final = {
     "2020-12": Draft202012Validator,
 }
 _REFERENCES: Final = ("$ref", "$dynamicRef", "$recursiveRef")
-_ATOM: Final = re.compile(r"\\Q.*?(?:\\E|\Z)|\\[pPx]\{[^}]*+\}|\\.|\[\^?+\]?+(?:\\.|[^\]\\])*+\]", re.DOTALL)
+_ATOM: Final = re.compile(
+    r"\\Q.*?(?:\\E|\Z)|\\[pPx]\{[^}]*+\}|\\.|\[\^?+\]?+(?:\\.|[^\]\\])*+\]|[$^]|\{[\d,]+\}", re.DOTALL
+)
 _GROUP: Final = re.compile(r"\(\?(?:P?<\w+>|<?[=!]|[>:]|[a-zA-Z-]+:?)")
 _SPECIFICATIONS: Final = {draft: specification_with(draft.META_SCHEMA["$schema"]) for draft in _DRAFTS.values()}
 

@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
 from automq_broker.kernel.errors import AutomqError
 
@@ -65,7 +65,8 @@ class Source:
     is_stored: bool = False
 
 
-class Parsed(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Parsed:
     """The forms of a valid schema. `text` is stored by default, and `normal_text` with `normalize=true`.
 
     Two schemas with the same identity differ only in formatting. An identity covers neither the type nor the references.
@@ -78,6 +79,8 @@ class Parsed(NamedTuple):
     normal_identity: bytes
     words: tuple[str, ...]
     """Some words that occur in the text of every equal schema. Texts without them need not be parsed to find one."""
+    syntax: str = field(default="", compare=False)
+    """What a Protobuf schema declares, which its identities leave out. Java sends "" for both proto2 and editions."""
 
 
 class Format(Protocol):

@@ -7,6 +7,7 @@ import importlib.metadata
 import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Any, Final, TypeVar
 from urllib.parse import unquote
@@ -17,7 +18,7 @@ from automq_broker.schema_registry.rest.arguments import Arguments
 from automq_broker.schema_registry.rest.messages import BROKER, HttpError, Request, Response, encode, error_response
 from automq_broker.schema_registry.rest.rights import Rights
 from automq_broker.schema_registry.store.errors import Code, RegistryError, Unavailable
-from automq_broker.schema_registry.store.model import Config, Mode, Schema, Version
+from automq_broker.schema_registry.store.model import Config, Format, Mode, Schema, Version
 from automq_broker.schema_registry.store.registry import Registry
 from automq_broker.security.acls import Operation
 
@@ -124,7 +125,8 @@ class Api:
         body = _schema_json(await self._formatted(given, uses[0].schema)) | {
             "guid": given.path.get("guid", uses[0].guid)
         }
-        return Response(HTTPStatus.OK, encode(body), tuple({each.subject for each in uses[:_CACHED_SUBJECTS_MAX]}))
+        readers = () if given.format is Format.RESOLVED else uses[:_CACHED_SUBJECTS_MAX]  # references have other ACLs
+        return Response(HTTPStatus.OK, encode(body), tuple({each.subject for each in readers}))
 
     @_route("GET", "/schemas/ids/{id}/schema")
     async def _schema_text(self, given: Arguments) -> object:
@@ -216,7 +218,13 @@ class Api:
             self._rights.require_cluster(given.caller)
         started_ms = self._now_ms()
         found = await self._registry.register(
-            subject, schema, normalize=given.flag("normalize"), schema_id=schema_id, number=number
+            subject,
+            schema,
+            normalize=given.flag("normalize"),
+            schema_id=schema_id,
+            number=number,
+            guid=given.imported_guid,
+            only_latest=latest is not None,
         )
         if (found.timestamp_ms or 0) >= started_ms:  # every producer registers its schema again when it starts
             _log_change(given, "schema registered", version=found.version, schema_id=found.id)
@@ -328,7 +336,9 @@ class Api:
         return await run_sliced(steps(), Priority.HIGH)
 
     async def _formatted(self, given: Arguments, schema: Schema) -> Schema:
-        return await self._registry.formatted(schema, given.format)
+        return await self._registry.formatted(
+            schema, given.format, partial(self._rights.require, given.caller, Operation.DESCRIBE)
+        )
 
     async def _formatted_version(self, given: Arguments, version: Version) -> object:
         return _version_json(version._replace(schema=await self._formatted(given, version.schema)))

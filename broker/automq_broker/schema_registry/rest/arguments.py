@@ -7,6 +7,7 @@ from functools import cached_property
 from http import HTTPStatus
 from typing import Any, Final, NoReturn, TypeVar
 from urllib.parse import parse_qs
+from uuid import UUID
 
 from automq_broker.schema_registry.rest.messages import HttpError, Request
 from automq_broker.schema_registry.store import extras
@@ -160,6 +161,14 @@ class Arguments:
         """The `id` in the body, or None. Clients send 0 or -1 for none."""
         number = _field(self.body, "id", int)
         return number if number is not None and number > 0 else None
+
+    @property
+    def imported_guid(self) -> str | None:
+        """The `guid` in the body, or None."""
+        try:
+            return str(UUID(text)) if (text := _field(self.body, "guid", str)) else None
+        except ValueError:
+            raise HttpError(HTTPStatus.BAD_REQUEST, "guid must be a UUID") from None
 
     @property
     def wanted_version(self) -> int | None:

@@ -3,14 +3,18 @@
 Serializers send neither. So a request that leaves one out finds a version that has it, and a new version inherits it.
 """
 
+import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Annotated, Any, Final, Literal, TypeVar
+from functools import lru_cache
+from typing import Annotated, Any, Final, Literal, NamedTuple, TypeVar
 
-from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, ValidationError, model_validator
+from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, ValidationError, model_validator
 from pydantic.alias_generators import to_camel
 
 NAMES: Final = ("metadata", "ruleSet")
+RULES_MAX: Final = 200
+"""The number of rules of each kind."""
 _VERSION: Final = "confluent:version"
 """The property in which the registry keeps the number of the version."""
 _T = TypeVar("_T")
@@ -60,10 +64,13 @@ class _Rule(_Model):
     disabled: bool = False
 
 
+_Rules = Annotated[tuple[_Rule, ...], Field(max_length=RULES_MAX, fail_fast=True)]
+
+
 class _RuleSet(_Model):
-    migration_rules: tuple[_Rule, ...] = ()
-    domain_rules: tuple[_Rule, ...] = ()
-    encoding_rules: tuple[_Rule, ...] = ()
+    migration_rules: _Rules = ()
+    domain_rules: _Rules = ()
+    encoding_rules: _Rules = ()
     enable_at: _Text = ""
 
 
@@ -78,29 +85,51 @@ def encoded(fields: Mapping[str, Any]) -> str:
     return json.dumps(given, separators=(",", ":"), sort_keys=True) if given else ""
 
 
-def defect(extras: str) -> str:
-    """Return why Java clients could not read these extras, or ""."""
+class Summary(NamedTuple):
+    """What the registry needs to know about some extras. A digest is None for a missing part."""
+
+    defect: str = ""
+    """Why Java clients could not read them, or ""."""
+    hashed: bytes = b""
+    """What Confluent's registry adds to a schema's GUID."""
+    metadata: bytes | None = None
+    unnumbered_metadata: bytes | None = None
+    """The digest of the metadata without the number of the version."""
+    rules: bytes | None = None
+    has_encoding_rules: bool = False
+    """Whether clients encode whole payloads by a rule, for example to encrypt them."""
+
+    def finds(self, stored: "Summary", *, inherits: bool) -> bool:
+        """Return whether a request's extras mean the stored ones. With `inherits`, a missing part may be anything."""
+        if not inherits:
+            return (self.metadata, self.rules) == (stored.metadata, stored.rules)
+        return self.metadata in (None, stored.metadata, stored.unnumbered_metadata) and self.rules in (
+            None,
+            stored.rules,
+        )
+
+
+@lru_cache(maxsize=16)  # COST: the versions of a subject usually share their extras
+def summary_of(extras: str) -> Summary:
+    """Parse `Schema.extras`."""
+    if not extras:
+        return Summary()
     try:
-        _Extras.model_validate(json.loads(extras or "{}"))
+        parsed = _Extras.model_validate(json.loads(extras))
     except ValidationError as error:
-        first = error.errors()[0]
-        return f"{'.'.join(map(str, first['loc']))}: {first['msg']}"
-    return ""
+        first, raw = error.errors()[0], extras.encode()
+        return Summary(f"{'.'.join(map(str, first['loc']))}: {first['msg']}", raw, raw, raw, raw)
+    metadata, rules = parsed.metadata, parsed.rule_set
+    hashed = "".join("\1" + "".join(_texts(each)) for each in (metadata, rules) if each is not None)
+    numbered = _digest(metadata)
+    if metadata is not None:
+        metadata.properties.pop(_VERSION, None)
+    encodes = rules is not None and any(not each.disabled for each in rules.encoding_rules)
+    return Summary("", hashed.encode(errors="replace"), numbered, _digest(metadata), _digest(rules), encodes)
 
 
-def _parsed(extras: str) -> _Extras | None:
-    try:
-        return _Extras.model_validate(json.loads(extras or "{}"))
-    except ValidationError:
-        return None
-
-
-def hashed(extras: str) -> bytes:
-    """Return what Confluent's registry adds to a schema's GUID for its extras."""
-    if not extras or (parsed := _parsed(extras)) is None:
-        return extras.encode()
-    parts = (each for each in (parsed.metadata, parsed.rule_set) if each is not None)
-    return "".join("\1" + "".join(_texts(each)) for each in parts).encode(errors="replace")
+def _digest(part: BaseModel | None) -> bytes | None:
+    return None if part is None else hashlib.sha256(json.dumps(part.model_dump()).encode()).digest()[:16]
 
 
 def _texts(value: Any) -> Iterator[str]:
@@ -112,19 +141,6 @@ def _texts(value: Any) -> Iterator[str]:
         yield from _texts(item)
 
 
-def finds(wanted: str, stored: str, *, inherits: bool) -> bool:
-    """Return whether a request's extras mean the stored ones. With `inherits`, a part that it lacks may be anything."""
-    if wanted == stored or (inherits and not wanted):
-        return True
-    if not wanted or (ours := _parsed(wanted)) is None or (theirs := _parsed(stored)) is None:
-        return False
-    if inherits:
-        ours.metadata, ours.rule_set = ours.metadata or theirs.metadata, ours.rule_set or theirs.rule_set
-        if ours.metadata and theirs.metadata and _VERSION not in ours.metadata.properties:
-            theirs.metadata.properties.pop(_VERSION, None)
-    return ours == theirs
-
-
 def of_new_version(wanted: str, latest: str, number: int, *, adds_number: bool) -> str:
     """Return the extras of a new version: the request's, and the parts that it lacks from the latest version."""
     fields = json.loads(latest or "{}") | json.loads(wanted or "{}")
@@ -133,9 +149,3 @@ def of_new_version(wanted: str, latest: str, number: int, *, adds_number: bool) 
     if isinstance(properties, dict) and (adds_number or _VERSION in properties):
         fields["metadata"] = metadata | {"properties": properties | {_VERSION: str(number)}}
     return encoded(fields)
-
-
-def has_encoding_rules(extras: str) -> bool:
-    """Return whether clients encode whole payloads by a rule, for example to encrypt them."""
-    parsed = _parsed(extras) if extras else None
-    return bool(parsed and parsed.rule_set and any(not each.disabled for each in parsed.rule_set.encoding_rules))

@@ -8,11 +8,14 @@ from typing import Any, Final, NamedTuple
 
 import cramjam
 
+from automq_broker.schema_registry.store.extras import Summary, summary_of
+
 LATEST: Final = -1
 """The version number that stands for a subject's highest version."""
 VERSIONS_MAX: Final = 10_000
 """The number of versions, including soft-deleted ones, at which a subject accepts no more."""
 POLICY: Final = "compatibilityPolicy"
+_NO_EXTRAS: Final = Summary()
 
 
 class Level(StrEnum):
@@ -71,9 +74,11 @@ class Schema:
     """The fields `metadata` and `ruleSet` as one compact JSON object, or "". See `extras`."""
     compressed: bytes
     """The text. Uncompressed texts would be more than half of the registry's memory."""
+    summary: Summary = field(compare=False)
 
     def __init__(self, type: str, text: str, references: tuple[Reference, ...] = (), extras: str = "") -> None:
         self.type, self.references, self.extras = sys.intern(type), references, extras
+        self.summary = summary_of(extras) if extras else _NO_EXTRAS
         self.compressed = bytes(cramjam.snappy.compress_raw(text.encode(errors="surrogatepass")))
 
     @property

@@ -77,14 +77,14 @@ def is_in_context(subject: str | None) -> bool:
 
 def guid_of(schema: Schema, salt: str = "") -> str:
     """Return the GUID that Confluent's registry derives from a schema's text, references, metadata and rules."""
-    return _guid(schema, extras.hashed(schema.extras) + salt.encode())
+    return _guid(schema, schema.summary.hashed + salt.encode())
 
 
 def guids_of(version: Version) -> tuple[str, ...]:
     """Return the GUIDs by which records may name a version.
 
     The GUID of a schema with extras has two formulas: Confluent's, and that of release 304ba549, which covered their JSON.
-    Versions that Confluent wrote, or that were imported, have had both. ORDER: that release validates only the last one.
+    Versions that Confluent wrote, or that were imported, have had both.
     """
     schema = version.schema
     if not schema.extras:

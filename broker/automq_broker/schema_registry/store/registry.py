@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable, Container, Sequence
+from functools import partial
 from itertools import chain
 from typing import Final
 
@@ -121,14 +122,22 @@ class Registry:
         )
 
     async def ids_of(self, subject: str) -> list[tuple[int, str]]:
-        """Return each id and GUID of a subject's versions, including the soft-deleted ones. See WITH_RECORD_NAMES."""
+        """Return each id and GUID of a subject's versions, including the soft-deleted ones. See WITH_RECORD_NAMES.
+
+        No id has two GUIDs in the list, so further ones have negative ids, which no record can carry.
+        """
         return await run_sliced(_ids(await self._leader.current(), subject))
 
-    async def formatted(self, schema: Schema, form: Format) -> Schema:
-        """Return a stored schema in a format. One that its type does not have is ignored."""
+    async def formatted(self, schema: Schema, form: Format, authorize: Callable[[str], None]) -> Schema:
+        """Return a stored schema in a format. One that its type does not have is ignored.
+
+        `authorize` gets each other subject whose schema the result contains.
+        """
         if (needed := needed_format(schema, form)) is None:
             return schema
         rules = Rules(self._leader.cached() or await self._leader.current(), self._checker)
+        for subject in rules.referenced_subjects(schema) if needed is Format.RESOLVED else ():
+            authorize(subject)
         return schema.with_text(await rules.formatted(schema, needed))
 
     async def lookup(self, subject: str, schema: Schema, *, normalize: bool = False, show: Show = Show.LIVE) -> Version:
@@ -177,23 +186,28 @@ class Registry:
         normalize: bool = False,
         schema_id: int | None = None,
         number: int | None = None,
+        guid: str | None = None,
+        only_latest: bool = False,
     ) -> Version:
         """Add a version, unless the subject has a live one with this schema. `schema_id` needs the mode IMPORT.
 
-        Producers register their schema at every start, so finding it succeeds in every mode, and during a link. With the
-        number LATEST, only the highest version counts.
+        Producers register their schema at every start, so finding it succeeds in every mode, and during a link. With
+        `only_latest` or the number LATEST, only the highest version counts. An import keeps its `guid`.
         """
         _check_subject(subject)
         state, inherits = await self._leader.current(), schema_id is None
-        if found := exactly(schema, _matching(state, subject, schema_id, number), inherits=inherits):
+        matching = partial(
+            _matching, subject=subject, schema_id=schema_id, number=number or (LATEST if only_latest else None)
+        )
+        if found := exactly(schema, matching(state), inherits=inherits):
             return found
         rules = Rules(state, self._checker)
         candidate = await rules.candidate(subject, schema, normalize=normalize)
-        if found := await rules.equal(candidate, _matching(state, subject, schema_id, number), inherits=inherits):
+        if found := await rules.equal(candidate, matching(state), inherits=inherits):
             return found
         async with self._leader.writer() as writer:
             state, rules = writer.state, Rules(writer.state, self._checker)
-            if found := await rules.equal(candidate, _matching(state, subject, schema_id, number), inherits=inherits):
+            if found := await rules.equal(candidate, matching(state), inherits=inherits):
                 return found
             needed = Mode.READWRITE if schema_id is None else Mode.IMPORT
             if (mode := state.mode(subject)) is not needed:
@@ -206,7 +220,15 @@ class Registry:
                 same = await self._check_new(rules, state, subject, candidate)
             else:
                 same = await _check_import(rules, state, schema_id, candidate)
-            return await self._add(writer, subject, free, same, candidate.schema, schema_id)
+            if same is None:
+                # The source derived an import's GUID from the text as it was sent, and not as it is stored here.
+                guid = records.guid_of(candidate.schema) if schema_id is None else guid or records.guid_of(schema)
+                if any(each.schema != candidate.schema for each in state.by_guid(guid)[:1]):  # one text in two formats
+                    guid = records.guid_of(candidate.schema, salt=str(writer.log.position))
+                same = Version(subject, free, await writer.ids.take(schema_id), candidate.schema, guid=guid)
+            version = same._replace(subject=subject, version=free, is_deleted=False, timestamp_ms=self._clock.now_ms())
+            await writer.write([records.encode(_key_of(version), Stored(version))])
+            return version
 
     async def _check_new(self, rules: Rules, state: State, subject: str, candidate: Candidate) -> Version | None:
         """Check a new version. Return a version whose id it shares, if there is one."""
@@ -223,18 +245,6 @@ class Registry:
             each for each in state.versions(subject, Show.DELETED) if schema.references or not each.schema.references
         ]
         return await rules.equal(candidate, deleted, inherits=False) or state.by_schema(schema)
-
-    async def _add(
-        self, writer: Writer, subject: str, number: int, same: Version | None, schema: Schema, schema_id: int | None
-    ) -> Version:
-        if same is None:
-            guid = records.guid_of(schema)
-            if any(each.schema != schema for each in writer.state.by_guid(guid)[:1]):  # such as one text in two formats
-                guid = records.guid_of(schema, salt=str(writer.log.position))
-            same = Version(subject, number, await writer.ids.take(schema_id), schema, guid=guid)
-        version = same._replace(subject=subject, version=number, is_deleted=False, timestamp_ms=self._clock.now_ms())
-        await writer.write([records.encode(_key_of(version), Stored(version))])
-        return version
 
     # --- deletion ---
 
@@ -365,7 +375,9 @@ def _ids(state: State, subject: str) -> Steps[list[tuple[int, str]]]:
     found = []
     for name in subjects:
         for version in state.versions(name, Show.ALL):
-            found += [(version.id, guid) for guid in records.guids_of(version)]
+            found.append((version.id, version.guid))
+            for guid in set(records.guids_of(version)) - {version.guid}:
+                found.append((-len(found), guid))
             yield 50 if version.schema.extras else 2
     return found
 

@@ -1,10 +1,10 @@
 """Compares a client's schema with the stored ones: resolves its references, finds its equal, and checks compatibility."""
 
+import heapq
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from itertools import chain
 from typing import Final, NamedTuple
 
 from automq_broker.concurrency.time_slicer import run_sliced
@@ -15,12 +15,12 @@ from automq_broker.schema_registry.formats.model import (
     CheckerUnavailable,
     InvalidSchema,
     LimitExceeded,
+    Parsed,
     SchemaType,
     Source,
 )
-from automq_broker.schema_registry.store import extras
 from automq_broker.schema_registry.store.errors import Code, RegistryError, Unavailable
-from automq_broker.schema_registry.store.model import LATEST, Format, Level, Reference, Schema, Version
+from automq_broker.schema_registry.store.model import LATEST, Format, Level, Reference, Schema, Show, Version
 from automq_broker.schema_registry.store.state import State
 
 _BACKWARD: Final = frozenset({Level.BACKWARD, Level.BACKWARD_TRANSITIVE, Level.FULL, Level.FULL_TRANSITIVE})
@@ -38,11 +38,16 @@ class Candidate(NamedTuple):
     """A client's schema in the form in which it would be stored."""
 
     schema: Schema
-    identity: bytes
+    parsed: Parsed
     is_normalized: bool
     defect: str
     """Why it is invalid as a new schema, or "". It may still equal one that another registry has accepted."""
-    words: tuple[str, ...]
+
+    def has(self, identity: bytes, normal_identity: bytes, syntax: str) -> bool:
+        """Whether it equals a stored schema with these properties."""
+        own = self.parsed
+        is_same = own.normal_identity == normal_identity if self.is_normalized else own.identity == identity
+        return is_same and (own.syntax == syntax or not own.syntax or not syntax)
 
     def check_valid(self) -> None:
         """Raise INVALID_SCHEMA if the schema has a defect."""
@@ -71,10 +76,8 @@ class Rules:
                 raise
             except InvalidSchema as error:
                 parsed, defect = await self._checker.parse(self._source(schema)), str(error)
-        defect = defect or extras.defect(schema.extras)
-        if normalize:
-            return Candidate(schema.with_text(parsed.normal_text), parsed.normal_identity, True, defect, parsed.words)
-        return Candidate(schema.with_text(parsed.text), parsed.identity, False, defect, parsed.words)
+        text = parsed.normal_text if normalize else parsed.text
+        return Candidate(schema.with_text(text), parsed, normalize, defect or schema.summary.defect)
 
     async def equal(self, candidate: Candidate, versions: Sequence[Version], *, inherits: bool) -> Version | None:
         """Like `exactly`, apart from formatting. An Avro schema without references also equals one that has them."""
@@ -83,18 +86,18 @@ class Rules:
             return same
         for version in await run_sliced(_similar(candidate, versions)):
             stored = version.schema
-            if not extras.finds(wanted.extras, stored.extras, inherits=inherits and found is None):
+            if not wanted.summary.finds(stored.summary, inherits=inherits and found is None):
                 continue
             identities = await self._identities(stored, is_resolved=bool(stored.references) and not wanted.references)
-            if identities is not None and identities[candidate.is_normalized] == candidate.identity:
-                if extras.finds(wanted.extras, stored.extras, inherits=False):
+            if identities is not None and candidate.has(*identities):
+                if wanted.summary.finds(stored.summary, inherits=False):
                     return version
                 found = version
         return found
 
     async def table_conflicts(self, subject: str, schema: Schema) -> list[str]:
         """Return why a schema would halt a table that has the columns of the subject's versions."""
-        if extras.has_encoding_rules(schema.extras):
+        if schema.summary.has_encoding_rules:
             reasons = ["it has an encoding rule"]
         else:
             with _as_registry_errors():
@@ -105,7 +108,8 @@ class Rules:
     def _latest_sources(self, subject: str) -> Steps[list[Source]]:
         found: list[Source] = []
         size = 0
-        for version in self._state.versions(subject)[: -COMPARED_MAX - 1 : -1]:
+        versions = [*self._state.versions(subject, Show.DELETED), *self._state.versions(subject)]  # columns stay
+        for version in versions[: -COMPARED_MAX - 1 : -1]:
             source = self._source(version.schema)
             size += (own := len(source.text) + sum(map(len, source.references.values())))
             if found and size > _COMPARED_BYTES_MAX:
@@ -150,7 +154,7 @@ class Rules:
                     f"the reference '{name}' names version {number} of subject '{subject}', which is deleted"
                 )
 
-    async def _identities(self, schema: Schema, *, is_resolved: bool) -> tuple[bytes, bytes] | None:
+    async def _identities(self, schema: Schema, *, is_resolved: bool) -> tuple[bytes, bytes, str] | None:
         known, key = self._state.identities, (schema, is_resolved)
         if key not in known:
             with _as_registry_errors():
@@ -159,7 +163,7 @@ class Rules:
                     if is_resolved:
                         source = Source(source.type, await self._checker.resolved(source), is_stored=True)
                     parsed = await self._checker.parse(source)
-                    known[key] = parsed.identity, parsed.normal_identity
+                    known[key] = parsed.identity, parsed.normal_identity, parsed.syntax
                 except InvalidSchema:
                     known[key] = None
         return known[key]
@@ -169,21 +173,31 @@ class Rules:
         return reference._replace(version=live[-1].version) if live else reference
 
     def _source(self, schema: Schema, *, is_stored: bool = True) -> Source:
-        """Add the texts of a schema's transitive references. Of two with one name, the nearer wins. Raises InvalidSchema."""
+        """Add the texts of a schema's transitive references. Raises InvalidSchema."""
         if schema.type not in SchemaType.__members__:
             raise InvalidSchema(f"the schema type {schema.type[:100]!r} is not one of {', '.join(SchemaType)}")
-        texts: dict[str, str] = {}
+        texts = {name: each.schema.text for name, each in self._referenced(schema).items()}
+        return Source(SchemaType(schema.type), schema.text, texts, is_stored)
+
+    def referenced_subjects(self, schema: Schema) -> list[str]:
+        """Return the subjects of a schema's transitive references."""
+        with _as_registry_errors():
+            return [each.subject for each in self._referenced(schema).values()]
+
+    def _referenced(self, schema: Schema) -> dict[str, Version]:
+        """Return a schema's transitive references by name. Of two with one name, the nearer wins."""
+        versions: dict[str, Version] = {}
         queue = list(schema.references)
         for name, subject, number in queue:
-            if name not in texts:
+            if name not in versions:
                 if (found := self._state.find(subject, number)) is None:
                     raise InvalidSchema(
                         f"the reference '{name}' names version {number} of subject '{subject}', which does not exist"
                     )
-                texts[name] = found.schema.text
-                _check_reference_count(len(texts))
+                versions[name] = found
+                _check_reference_count(len(versions))
                 queue += found.schema.references
-        return Source(SchemaType(schema.type), schema.text, texts, is_stored)
+        return versions
 
 
 def exactly(schema: Schema, versions: Sequence[Version], *, inherits: bool) -> Version | None:
@@ -192,29 +206,31 @@ def exactly(schema: Schema, versions: Sequence[Version], *, inherits: bool) -> V
     If there is none, `inherits` also allows a version with metadata or rules that the schema leaves out.
     """
     same = [each for each in reversed(versions) if each.schema.has_text_of(schema)]
-    found = chain(
-        (each for each in same if each.schema.extras == schema.extras),
-        (each for each in same[:COMPARED_MAX] if extras.finds(schema.extras, each.schema.extras, inherits=False)),
-        (each for each in same[:COMPARED_MAX] if extras.finds(schema.extras, each.schema.extras, inherits=inherits)),
+    found = (
+        each for it in (False, inherits) for each in same if schema.summary.finds(each.schema.summary, inherits=it)
     )
     return next(found, None)
 
 
 def _similar(candidate: Candidate, versions: Sequence[Version]) -> Steps[list[Version]]:
-    """Return the highest versions that may equal a candidate, in descending order."""
-    wanted, references, found = candidate.schema, set(candidate.schema.references), []
+    """Return the versions that may equal a candidate, in descending order.
+
+    Of more than COMPARED_MAX, it returns the highest ones, and those whose texts are closest in length.
+    """
+    wanted, references, length = candidate.schema, set(candidate.schema.references), len(candidate.schema.text)
     may_be_resolved = wanted.type == SchemaType.AVRO and not references
+    found: list[tuple[Version, int]] = []
     for version in reversed(versions):
         stored, text = version.schema, ""
         if stored.type == wanted.type and (may_be_resolved or set(stored.references) == references):
             text = stored.text
             # A text that is only the name of a reference lacks the words of that type.
-            if all(map(text.__contains__, candidate.words)) or (stored.references and text.startswith('"')):
-                found.append(version)
-        if len(found) == COMPARED_MAX:
-            break
+            if all(map(text.__contains__, candidate.parsed.words)) or (stored.references and text.startswith('"')):
+                found.append((version, abs(len(text) - length)))
         yield _VERSION_COST + len(text) // _BYTES_PER_COST
-    return found
+    half = COMPARED_MAX // 2
+    closest = heapq.nsmallest(half, found[half:], key=lambda each: each[1])
+    return sorted((version for version, _ in (*found[:half], *closest)), key=lambda each: -each.version)
 
 
 def needed_format(schema: Schema, wanted: Format) -> Format | None:

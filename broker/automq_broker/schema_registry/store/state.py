@@ -25,8 +25,8 @@ class State:
         """The highest id of any record, including the floor. It never decreases."""
         self.context_records = 0
         """The number of records that were ignored because their subject is in a context."""
-        self.identities: dict[tuple[Schema, bool], tuple[bytes, bytes] | None] = {}
-        """The identity and the normal identity of each stored schema that was parsed so far, or None if it is invalid.
+        self.identities: dict[tuple[Schema, bool], tuple[bytes, bytes, str] | None] = {}
+        """The identities and the syntax of each stored schema that was parsed so far, or None if it is invalid.
 
         The key's flag says whether its references were written out.
         """

@@ -114,6 +114,19 @@ def test_a_failover_goes_on_without_what_would_stop_producers_and_the_status_say
     run(scenario, World)
 
 
+def test_a_promoted_topic_validates_the_same_subjects_as_its_source():
+    configs = {VALIDATION: "value", "automq.schema.subject.name.strategy": "TopicRecordNameStrategy"}
+
+    async def scenario(world):
+        await world.submit(schemas_topic.announcing(1))
+        await world.begin(topics=("t", "_schemas"), configs=configs)
+        assert (await world.start_promotion(producers_stopped=True)).is_done
+        await world.promoted()
+        assert configs.items() <= world.cluster.control.state.topic("t").configs.items()
+
+    run(scenario, World)
+
+
 def test_a_failover_goes_on_if_the_configs_of_the_copy_contradict_a_guarantee():
     async def scenario(world):
         await world.submit(schemas_topic.announcing(1))

@@ -199,3 +199,26 @@ def test_a_reader_that_is_called_compatible_accepts_the_values_of_the_writer():
                 rejected = [each for each in VALUES if not reading.is_valid(each) and writing.is_valid(each)]
                 assert not rejected, (reader, writer)
     assert accepted > 500
+
+
+def test_a_reader_may_need_fewer_matching_items_and_allow_more():
+    def containing(**counts):
+        return DRAFT_2020 | {"type": "array", "contains": STRING, **counts}
+
+    writer = containing(minContains=3, maxContains=5)
+    for reader in (containing(minContains=2, maxContains=6), containing()):
+        assert problems(reader, writer) == []
+        assert problems(writer, reader)
+
+
+@pytest.mark.parametrize(
+    "pattern", [r"^(?!x)\p{L}+$", r"(?<id>[\w-.]+)\k<id>", r"(?i)a{1,2}+\Q(\E", r"(?<=a+)[(]\)", "^*a{2}{3}$?"]
+)
+def test_a_pattern_that_only_java_can_compile_is_accepted(pattern):
+    assert json_schema.parse(source({"pattern": pattern, "patternProperties": {pattern: STRING}})).text
+
+
+@pytest.mark.parametrize("pattern", ["(a", "a)", "[a", "*a"])
+def test_a_pattern_that_java_cannot_compile_is_refused(pattern):
+    with pytest.raises(InvalidSchema, match=r"the pattern .* is invalid"):
+        json_schema.parse(source(opened(a={"pattern": pattern})))

@@ -110,9 +110,8 @@ def test_a_text_and_its_descriptor_are_one_schema(tmp_path, syntax):
     parsed = parse(SOURCES[syntax])
     assert parse(parsed.text) == parsed
     sent = parse(encoded(file))
-    assert sent.normal_identity == parsed.normal_identity
-    assert (sent.identity == parsed.identity) == (syntax != "proto3")  # there, maps precede nested messages
-    assert parse(sent.text) == sent
+    assert (identities(sent) == identities(parsed)) == (syntax != "proto3")  # there, maps precede nested messages
+    assert parse(sent.text, is_stored=True) == sent
     for field in file.message_type[0].field:  # Python's generated code lacks the default JSON names
         if field.json_name != "m":
             field.ClearField("json_name")
@@ -233,10 +232,12 @@ def test_a_migrated_text_that_was_normalized_is_found_with_normalization():
 def test_schemas_in_which_an_index_selects_different_messages_are_never_equal(tmp_path):
     in_file = 'syntax = "proto3"; message Order { map<string, string> tags = 1; message Line {} message Refund {} }'
     generated = encoded(from_protoc(tmp_path, in_file))
-    assert parse(in_file, is_stored=True).identity != parse(generated).identity
-    # A serializer that normalizes does not count the map.
-    assert parse(in_file, is_stored=True).normal_identity == parse(generated).normal_identity
-    assert parse(parse(generated).text, is_stored=True).normal_identity != parse(generated).normal_identity
+    from_java = parse(generated).text
+    assert not {*identities(parse(in_file, is_stored=True))} & {*identities(parse(generated))}
+    assert identities(parse(parse(generated).normal_text, is_stored=True)) == identities(parse(generated))
+    # A Java serializer that normalizes does not count the map.
+    assert parse(in_file, is_stored=True).normal_identity == parse(from_java).normal_identity
+    assert parse(from_java, is_stored=True).normal_identity != parse(from_java).normal_identity
 
 
 CONNECT = """syntax = "proto3"; package my-db.2024.orders; import "shared.proto";
@@ -264,6 +265,21 @@ def test_names_that_only_java_accepts_are_kept_and_their_records_are_decoded():
             "state": "ACTIVE",
             "source": {"db": "c"},
         }
+
+
+def test_such_names_can_be_combined_with_confluents_options_and_a_oneof():
+    text = """syntax = "proto3"; package pg-prod;
+        message M { int32 line1 = 1 [(confluent.field_meta) = { doc: "d" }]; oneof o { int32 line_1 = 2; } }"""
+    assert [each.name for each in descriptor(text).message_type[0].field] == ["line1", "line_1"]
+
+
+def test_an_unsigned_option_that_java_prints_as_negative_has_its_value():
+    rules = """import "google/protobuf/descriptor.proto";
+        message Rules { optional uint32 a = 1; optional uint64 b = 2; optional fixed32 c = 3; optional int32 d = 4; }
+        extend google.protobuf.FieldOptions { optional Rules rules = 50000; }"""
+    text = 'import "rules.proto"; message M {{ optional int32 f = 1 [(rules) = {{ a: {} b: {} c: {} d: -1 }}]; }}'
+    in_file = parse(text.format(2**32 - 1, 2**64 - 2, 2**31), {"rules.proto": rules})
+    assert parse(text.format(-1, -2, -(2**31)), {"rules.proto": rules}) == in_file
 
 
 def test_an_error_has_the_real_names_and_none_of_protocs_log():

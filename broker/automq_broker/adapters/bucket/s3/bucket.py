@@ -23,9 +23,12 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from hashlib import sha256
+from http import HTTPStatus
 from typing import Any
 
 import obstore
+from botocore.exceptions import BotoCoreError, ClientError
+from botocore.parsers import ResponseParserError
 
 from automq_broker.adapters.bucket.composition import check_limits
 from automq_broker.adapters.bucket.part_stream import Parts
@@ -152,9 +155,7 @@ class S3Bucket(ThreadedBucket):
 
     async def lock_of(self, key: str) -> ObjectLock | None:
         """See LockingBucket.lock_of."""
-        found = await self._controllers.read(partial(self._head_object, key))
-        mode, until = found.get("ObjectLockMode"), found.get("ObjectLockRetainUntilDate")
-        return ObjectLock(mode, round(until.timestamp() * 1000)) if mode and until else None
+        return await self._controllers.read(partial(self._lock_of, key))
 
     async def set_lock(self, key: str, lock: ObjectLock) -> None:
         """See LockingBucket.set_lock."""
@@ -319,6 +320,19 @@ class S3Bucket(ThreadedBucket):
         self._count("head")
         with self._absence_checked(key), self._request(f"head {key}"):
             return self._control.head_object(Bucket=self.location.bucket, Key=self._prefix + key)
+
+    def _lock_of(self, key: str) -> ObjectLock | None:
+        found = self._head_object(key)
+        if (mode := found.get("ObjectLockMode")) and (until := found.get("ObjectLockRetainUntilDate")):
+            return ObjectLock(mode, round(until.timestamp() * 1000))
+        if found.get("VersionId") not in (None, "", "null"):  # Object Lock needs versioning
+            with suppress(BotoCoreError, ResponseParserError):
+                try:  # HEAD leaves out a lock that the caller may not read
+                    self._control.get_object_retention(Bucket=self.location.bucket, Key=self._prefix + key)
+                except ClientError as error:
+                    if error.response["ResponseMetadata"]["HTTPStatusCode"] == HTTPStatus.FORBIDDEN:
+                        raise BucketDenied(f"s3:GetObjectRetention is denied for {key}") from error
+        return None
 
     def _set_lock(self, key: str, lock: ObjectLock) -> None:
         self._count("put")

@@ -24,12 +24,13 @@ from automq_broker.schema_registry.formats.model import (
     digest,
     last_words,
 )
-from automq_broker.schema_registry.formats.protobuf import ordering, rules, table_columns
+from automq_broker.schema_registry.formats.protobuf import dialect, ordering, rules, table_columns
 from automq_broker.schema_registry.formats.protobuf.compiler import (
     Compiled,
     compile_leniently,
     compile_schema,
     has_map_entries,
+    is_descriptor,
 )
 from automq_broker.schema_registry.formats.protobuf.printer import print_file
 from automq_broker.schema_registry.proto_names import messages_in
@@ -54,17 +55,18 @@ def parse(source: Source) -> Parsed:
         form = form if counts_map_entries else ordering.with_map_entries_last(form)
         return digest(print_file(form, pool, source_options=False, counts_map_entries=counts_map_entries))
 
-    # SAFETY: Java's serializers do not count entry types if they normalize. So they must not find a text that does.
-    is_stored_counting = counts and source.is_stored and ordering.with_map_entries_last(file) != file
+    # SAFETY: Java's serializers, which send texts, do not count entry types if they normalize. The others always do.
+    normal_counts = counts and (source.is_stored or is_descriptor(source.text))
     fields = [
         field for message in messages_in(file.message_type) if not message.options.map_entry for field in message.field
     ]
     parsed = Parsed(
         text=print_file(file, pool, counts_map_entries=counts),
         identity=identity_of(ordering.with_oneofs_last(file), counts_map_entries=counts),
-        normal_text=print_file(normal, pool),
-        normal_identity=identity_of(normal, counts_map_entries=is_stored_counting),
+        normal_text=print_file(normal, pool, counts_map_entries=normal_counts),
+        normal_identity=identity_of(normal, counts_map_entries=normal_counts),
         words=last_words(each.name for each in fields if each.type != FieldDescriptorProto.TYPE_GROUP),
+        syntax=(file.syntax or "proto2") if is_descriptor(source.text) or dialect.has_syntax(source.text) else "",
     )
     size = max(len(parsed.text.encode()), len(parsed.normal_text.encode()))
     if size > SCHEMA_BYTES_MAX and not source.is_stored:

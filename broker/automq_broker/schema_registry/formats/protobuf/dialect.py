@@ -3,6 +3,7 @@
 - Java prints a map as a message with `option map_entry = true`, which protoc refuses.
 - Java cannot parse editions. It prints such a file as proto2 without a `syntax` line, but with its `features`. So does
   `printer`, which keeps the words that only editions have in comments such as `/* edition = "2023"; */`.
+- Java prints an unsigned option above the signed maximum as a negative number.
 - Java accepts more names. See `proto_names`.
 """
 
@@ -36,7 +37,9 @@ _UNLIKE_EDITIONS: Final = _in_code(
 _PACKAGE: Final = _in_code(r"(?:\A|;)\s*package\s+[\w.-]++(?=\s*;)|(?<=\s)package\s+[\w.-]++(?=\s*;)")
 _DOTTED_NAME: Final = _in_code(r"[\w.-]++")
 _NUMBER: Final = re.compile(r"[-.\d]+(?:[eE]-?\d+)?")
-_NUMBERED_NAME: Final = _in_code(r"(?:>\s*+|\bgroup\s++)?\b\w++(?=\s*=\s*-?\d)")
+_NEGATIVE: Final = _in_code(r"[:=]\s*+-\d")
+_UNSIGNED: Final = _in_code(r"\b(?:uint|fixed)(?:32|64)(?=\s++\w++\s*+=)")
+_SCOPE_OR_NAME: Final = _in_code(r"\boneof\s++\w++\s*+\{|[{}]|(?:>\s*+|\bgroup\s++)?\b\w++(?=\s*=\s*-?\d)")
 _FLOAT_WITH_PLUS: Final = _in_code(r"(?<=\d)e\+(?=\d)")
 
 
@@ -49,12 +52,17 @@ def has_map_entry_option(text: str) -> bool:
     return any(_MAP_ENTRY.findall(text))
 
 
+def has_syntax(text: str) -> bool:
+    """Return whether a .proto file names its syntax or its edition."""
+    return bool(_EDITION_COMMENT.match(text)) or any(found[1] for found in _SYNTAX.finditer(text))
+
+
 def for_protoc(text: str) -> str:
     """Return a text whose maps and edition protoc accepts. Line numbers stay. See `restore_map_entries`."""
     text = _replace(_MAP_ENTRY, text, lambda _: f"reserved {_MAP_ENTRY_MARK}")
     if _EDITION_COMMENT.match(text):
         return _replace(_UNLIKE_EDITIONS, text, _as_in_editions)
-    if "features" in text and any(_FEATURES.findall(text)) and not any(_SYNTAX.findall(text)):
+    if "features" in text and any(_FEATURES.findall(text)) and not has_syntax(text):
         return 'edition = "2023"; ' + _replace(_UNLIKE_EDITIONS, text, _as_in_editions)
     return text
 
@@ -92,12 +100,34 @@ def with_escaped_names(texts: Mapping[str, str]) -> dict[str, str]:
 
 def _with_distinct_names(text: str) -> str:
     """A map or a group keeps its name, because the name of its message is derived from it."""
+    scopes, names = [-1], []  # a scope is the position of the brace that opens a message or an enum
+    for found in _SCOPE_OR_NAME.finditer(text):
+        if (word := found[1] or "") == "}":
+            scopes = scopes[:-1] or scopes
+        elif word.endswith("{"):
+            scopes.append(found.start() if word == "{" else scopes[-1])
+        elif word:
+            names.append((found.start(), scopes[-1], word.removeprefix(">").split()[-1]))
     similar = defaultdict(set)
-    for found in filter(None, _NUMBERED_NAME.findall(text)):
-        name = found.removeprefix(">").split()[-1]
-        similar[proto_names.folded(name)].add(name)
-    clashing = {name for names in similar.values() if len(names) > 1 for name in names}
-    return _replace(_NUMBERED_NAME, text, lambda name: proto_names.escape(name) if name in clashing else name)
+    for _, scope, name in names:
+        similar[scope, proto_names.folded(name)].add(name)
+    clashing = {start for start, scope, name in names if len(similar[scope, proto_names.folded(name)]) > 1}
+    return _SCOPE_OR_NAME.sub(
+        lambda found: (
+            proto_names.escape(found[0]) if found.start() in clashing and found[0].isidentifier() else found[0]
+        ),
+        text,
+    )
+
+
+def has_negative_option(text: str) -> bool:
+    """Return whether a .proto file may have a negative number as an option's value."""
+    return any(_NEGATIVE.findall(text))
+
+
+def with_signed_fields(text: str) -> str:
+    """Return a .proto file whose unsigned fields are signed, and so take the same bits as negative numbers."""
+    return _replace(_UNSIGNED, text, lambda name: name[1:] if name.startswith("u") else f"s{name}")
 
 
 def restore_names(file: Any) -> None:

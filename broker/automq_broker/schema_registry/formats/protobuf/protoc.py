@@ -50,6 +50,24 @@ def imports_of(text: str) -> list[str]:
 def run_protoc(name: str, texts: Mapping[str, str]) -> list[Any]:
     """Compile the file `name` of `texts`. Return the FileDescriptorProtos of its transitive imports, and last its own."""
     try:
+        return _run_with_any_names(name, texts)
+    except InvalidSchema as error:
+        if not dialect.has_negative_option(texts[name]):
+            raise
+        unchanged = {path for path in texts if path == name or path.startswith("google/protobuf/")}
+        signed = {path: text if path in unchanged else dialect.with_signed_fields(text) for path, text in texts.items()}
+        only_imports = "".join(f'import "{path}";' for path in imports_of(texts[name]))
+        try:
+            return [
+                *_run_with_any_names(name, {**texts, name: only_imports})[:-1],
+                _run_with_any_names(name, signed)[-1],
+            ]
+        except InvalidSchema:
+            raise error from None
+
+
+def _run_with_any_names(name: str, texts: Mapping[str, str]) -> list[Any]:
+    try:
         return _run(name, texts)
     except InvalidSchema:
         if (escaped := dialect.with_escaped_names(texts)) == texts:
