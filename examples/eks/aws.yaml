@@ -248,12 +248,10 @@ Resources:
           - Effect: Allow
             Action: ["s3:GetObject"]
             Resource: !Sub "${Bucket.Arn}/*"
+          # If the bucket gets Object Lock, each backup extends the retention of the objects that it shares.
           - Effect: Allow
-            Action: ["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"]
-            Resource: !Sub "${BackupBucket.Arn}/*"
-          # If the bucket gets Object Lock, each backup extends the locks of the objects that it shares.
-          - Effect: Allow
-            Action: ["s3:GetObjectRetention", "s3:PutObjectRetention"]
+            Action:
+              ["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload", "s3:GetObjectRetention", "s3:PutObjectRetention"]
             Resource: !Sub "${BackupBucket.Arn}/*"
           - !If
             - HasKmsKey

@@ -30,6 +30,8 @@ ACTIONS = {
     "GetBucketLifecycleConfiguration": "GetLifecycleConfiguration",
 }  # fmt: skip
 """Operations whose IAM action has another name."""
+OF_BACKUPS = {"s3:GetObjectRetention", "s3:PutObjectRetention"}
+"""The actions that only `automq backup` needs, on its target."""
 
 
 class TemplateLoader(yaml.SafeLoader):
@@ -84,7 +86,7 @@ def test_cfn_lint_accepts_the_template() -> None:
 @pytest.mark.parametrize(("policy", "service", "package"), [("BrokerPolicy", "s3", "broker"), ("OperatorPolicy", "ec2", "operator")])  # fmt: skip
 def test_a_policy_allows_exactly_the_calls_in_the_source(policy: str, service: str, package: str) -> None:
     allowed = set(re.findall(rf"'({service}:\w+)'", str(resource(policy))))
-    assert allowed == needed(service, ROOT / package)
+    assert allowed == needed(service, ROOT / package) - OF_BACKUPS
     assert allowed == set(re.findall(rf"`({service}:\w+)`", PAGE.read_text()))
 
 
@@ -156,6 +158,7 @@ def test_backups_go_to_a_bucket_of_the_stack_that_only_their_role_may_change() -
     assert values["backup"]["target"]["s3"]["bucket"] == default_name
     assert (writable("BackupPolicy"), writable("RestorePolicy")) == (["${BackupBucket.Arn}/*"], ["${Bucket.Arn}/*"])
     assert "BackupBucket" not in str(resource("BrokerPolicy"))
+    assert needed("s3", ROOT / "broker") & set(re.findall(r"s3:\w+", str(resource("BackupPolicy")))) >= OF_BACKUPS
 
 
 def test_turning_on_the_relay_uses_a_bucket_of_the_stack_without_versioning() -> None:

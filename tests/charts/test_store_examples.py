@@ -9,7 +9,7 @@ import yaml
 from automq_broker.objects import keys
 from automq_operator.spec import AutoMQClusterSpec
 from charts.rendering import CLUSTER, ROOT, notes, objects, one
-from charts.test_eks_example import needed
+from charts.test_eks_example import OF_BACKUPS, needed
 from fakes.kubernetes.admission import admit
 
 EXAMPLES = ROOT / "examples"
@@ -44,7 +44,7 @@ def minio_policy():
 
 def test_the_minio_policy_allows_exactly_the_calls_in_the_source():
     allowed = {action for each in minio_policy() if each["Effect"] == "Allow" for action in each["Action"]}
-    assert allowed == needed("s3", ROOT / "broker") | {"s3:DeleteObjectVersion"}
+    assert allowed == needed("s3", ROOT / "broker") - OF_BACKUPS | {"s3:DeleteObjectVersion"}
 
 
 def test_the_minio_policy_lets_brokers_delete_versions_only_of_the_keys_that_they_rewrite():

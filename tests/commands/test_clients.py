@@ -200,7 +200,7 @@ def test_a_group_resumes_at_its_offsets_and_they_can_be_reset(shell: Shell, topi
     ended = shell("group", "describe", group)
     assert (ended.code, ended.err) == (
         1,
-        f"automq: no group '{group}'; `automq group list` shows the existing groups\n",
+        f"automq: no group '{group}'; `automq group list` shows the existing groups, and `undo-reset` restores one\n",
     )
 
 

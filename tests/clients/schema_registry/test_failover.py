@@ -72,7 +72,7 @@ def test_every_broker_serves_the_same_registry_also_while_the_leader_stops(clust
     assert third.send("GET", f"/schemas/ids/{max(ids) + 1}").error == (404, 40403)
     assert second.register("a%2Fb", record("New")) == max(ids) + 1
     assert third.get(f"/schemas/ids/{max(ids) + 1}/subjects") == ["a/b"], "a 404 is not cached"
-    assert second.send("POST", "/subjects/s0/versions", record("R0", required="a")).error == (409, 409)
+    assert second.send("POST", "/subjects/s0/versions", record("R0", required="a")).error == (409, 40901)
     assert second.ok("DELETE", "/subjects/s1") == [1]
     assert leader.send("GET", "/subjects/s1/versions").error == (404, 40401)
 

@@ -240,7 +240,8 @@ def test_a_move_repeats_nothing_and_undoes_no_reset(reset_to, delivered):
 
 
 @pytest.mark.parametrize(
-    ("records", "delivered"), [("in the log", [6, 7]), ("uploaded after a restart", [6, 7]), ("lost", [3, 4])]
+    ("records", "delivered"),
+    [("in the log", [6, 7]), ("uploaded after a restart", [6, 7]), ("lost", [GAP_OFFSETS + 3, GAP_OFFSETS + 4])],
 )
 def test_a_rescue_repeats_and_skips_nothing(records, delivered):
     async def scenario():

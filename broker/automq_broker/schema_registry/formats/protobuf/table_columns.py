@@ -47,7 +47,7 @@ def _struct(message: Any) -> Column:
 def _describe(field: Any) -> Column:
     if isinstance(field, Column):
         return field
-    if not field.is_repeated:
+    if not isinstance(field.default_value, list):  # the library's releases have no common attribute for `repeated`
         return _single(field)
     if field.message_type is not None and field.message_type.GetOptions().map_entry:
         key, value = field.message_type.fields
