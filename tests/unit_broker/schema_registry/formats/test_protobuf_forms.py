@@ -19,7 +19,7 @@ from automq_broker.schema_registry.formats.protobuf.built_in import built_in_fil
 from automq_broker.schema_registry.proto_source import confluent_params
 from automq_broker.schema_registry.protobuf import ProtobufFile
 from automq_broker.schema_registry.registry import Schema
-from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
+from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto, FileDescriptorSet
 from grpc_tools import protoc
 
 WELL_KNOWN = Path(str(importlib.resources.files("grpc_tools"))) / "_proto"
@@ -293,6 +293,8 @@ def test_an_error_has_the_real_names_and_none_of_protocs_log():
     ("edition", "option"), [("2023", ""), ("2024", "option features.enforce_naming_style = STYLE_LEGACY; export")]
 )
 def test_a_file_with_an_edition_equals_the_text_of_its_java_class(edition, option):
+    if edition == "2024" and "visibility" not in DescriptorProto.DESCRIPTOR.fields_by_name:
+        pytest.skip("the lowest supported protoc is older than edition 2024")
     in_file = f"""edition = "{edition}"; option features.field_presence = IMPLICIT; {option}
         message M {{ reserved gone; string s = 1; M m = 2 [features.message_encoding = DELIMITED]; }}"""
     from_java = """option features = { field_presence: IMPLICIT };
