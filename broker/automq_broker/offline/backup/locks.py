@@ -3,8 +3,8 @@
 The store locks an object for the bucket's default period when it is written. Backups share objects, so without an
 extension the oldest records of even the newest backup would lose their protection.
 
-SAFETY: nobody can shorten a lock in compliance mode. So the date is the one that the store gave to the backup's point,
-and never one from this machine's clock.
+SAFETY: a lock in compliance mode cannot be shortened. So the date is the one that the store gave to the backup's
+point, and never one from this machine's clock.
 """
 
 import asyncio
