@@ -84,7 +84,13 @@ class Cluster:
         lost, *others = self.brokers
         lost.kill()
         shutil.rmtree(lost.directory / "data")
-        wait_until(lambda: any("taken over" in each.process.log() for each in others), 60, "the follower takes over")
+        try:
+            wait_until(
+                lambda: any("taken over" in each.process.log() for each in others), 60, "the follower takes over"
+            )
+        except AssertionError as failure:
+            failure.add_note("\n\n".join(each.process.log()[-3000:] for each in others))
+            raise
         lost.start()
         wait_until(self.is_settled, 90, "all brokers serve, and all partitions are open", every_s=0.2)
 

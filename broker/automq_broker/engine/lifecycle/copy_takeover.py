@@ -99,19 +99,29 @@ class CopyTakeovers:
 
     async def _take_over(self, copy: Copy) -> None:
         """Upload the copy, wait until the takeover is due, and commit it. Repeat that until the pairing is over."""
-        while copy.pairing(self._engine.metadata.state) is not None:
-            try:
-                end = copy.end
-                uploaded = await self._upload(copy)
-                while not self._is_due(copy):
-                    await self._engine.changes.wait(TICK_S)
-                # ORDER: seal, then compare. Whatever this follower has confirmed is then in the objects.
-                copy.is_sealed = True
-                if copy.end == end and (await self._starts(copy)).items() <= uploaded.starts.items():
-                    await self._commit(copy, uploaded)
-            except (NotMine, Retry) as refusal:
-                log.info("takeover put off", extra={"node": copy.id.leader_id, "reason": str(refusal)})
-                await asyncio.sleep(TICK_S)
+        submitted: UploadedCopy | None = None
+        try:
+            while copy.pairing(self._engine.metadata.state) is not None:
+                try:
+                    end = copy.end
+                    uploaded = await self._upload(copy)
+                    while not self._is_due(copy):
+                        await self._engine.changes.wait(TICK_S)
+                    # ORDER: seal, then compare. Whatever this follower has confirmed is then in the objects.
+                    copy.is_sealed = True
+                    if copy.end == end and (await self._starts(copy)).items() <= uploaded.starts.items():
+                        submitted = uploaded
+                        await self._commit(copy, uploaded)
+                except (NotMine, Retry) as refusal:
+                    log.info("takeover put off", extra={"node": copy.id.leader_id, "reason": str(refusal)})
+                    await asyncio.sleep(TICK_S)
+        finally:
+            # ORDER: the commit ends the pairing, which can cancel this task before the controller's response arrives.
+            if submitted is not None and copies.is_replaced(self._engine.metadata.state, *copy.id[:2]):
+                self.takeovers_total += 1
+                size = sum(row.size for row in submitted.objects)
+                found = {"node": copy.id.leader_id, "partitions": len(submitted.ends), "bytes": size}
+                log.warning("copied partitions taken over", extra=found)
 
     async def _starts(self, copy: Copy) -> dict[StreamId, StreamStart]:
         return await run_sliced(streams_to_take(self._engine.metadata.state, copy), Priority.URGENT)
@@ -143,10 +153,6 @@ class CopyTakeovers:
                 objects=uploaded.objects,
             )
         )
-        self.takeovers_total += bool(uploaded.ends)
-        size = sum(row.size for row in uploaded.objects)
-        found = {"node": copy.id.leader_id, "partitions": len(uploaded.ends), "bytes": size}
-        log.warning("copied partitions taken over", extra=found)
 
 
 async def wait_for_leaders(engine: Engine) -> None:

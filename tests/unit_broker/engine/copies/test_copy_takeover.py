@@ -40,6 +40,29 @@ def test_a_copied_topic_survives_the_loss_of_its_leaders_disk_and_detects_a_retr
     run()
 
 
+def test_a_takeover_is_logged_although_the_controllers_response_is_late(caplog):
+    @scenario()
+    async def run(world):
+        await world.topic("t", 1)
+        await world.brokers[1].produce("t", batch(b"copied"))
+        node = world.follower(1).member.node
+        submit = node.submit
+
+        async def submit_with_late_response(command):
+            answer = await submit(command)
+            await asyncio.sleep(2 if isinstance(command, copies.CloseFromCopy) else 0)
+            return answer
+
+        node.submit = submit_with_late_response
+        await world.crash(1, loses_disk=True)
+        assert await world.values("t") == [b"copied"]
+        await asyncio.sleep(5)
+
+    run()
+    logged = [(each.node, each.partitions) for each in caplog.records if each.msg == "copied partitions taken over"]
+    assert logged == [(1, 1)]
+
+
 @scenario()
 async def test_a_transaction_stays_open_through_a_takeover(world):
     await world.topic("t", 1)
