@@ -4,11 +4,15 @@ Property tests draw the same examples in every run, so only a change of the code
 new examples instead.
 
 Tests run the plain sources, even after `make compile`. TEST_COMPILED=1 runs the compiled modules instead.
+
+`tools/run_tests.py --start-until` sets TEST_START_UNTIL, after which tests are skipped, and TEST_COMMIT, which chooses the first file.
 """
 
 import gc
 import logging
+import math
 import os
+import time
 import zlib
 from collections import defaultdict
 from collections.abc import Generator, Iterator
@@ -26,6 +30,10 @@ settings.load_profile("explore" if os.environ.get("TEST_EXPLORE") else "same")
 
 # ORDER: before any import of the broker, which the conftest.py of a suite may make before the first hook runs.
 os.environ["NO_AUTOMQ_EXTENSIONS"] = "" if os.environ.get("TEST_COMPILED") else "1"
+
+# They are removed, so that a pytest which a test starts runs all of its tests.
+_START_UNTIL = float(os.environ.pop("TEST_START_UNTIL", math.inf))
+_COMMIT = os.environ.pop("TEST_COMMIT", "")
 
 _CPU_BEFORE = pytest.StashKey[float]()
 
@@ -67,12 +75,18 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.thorough)
         for item in others[in_ci:]:
             item.add_marker(pytest.mark.skip_in_ci)
+    if _COMMIT and items:
+        chosen = items[int(_COMMIT, 16) % len(items)].path
+        first = next(index for index, item in enumerate(items) if item.path == chosen)
+        items[:] = items[first:] + items[:first]
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
-    """Note the CPU time before the test's fixtures."""
+    """Note the CPU time before the test's fixtures, and skip a test for which it is too late."""
     item.stash[_CPU_BEFORE] = sum(os.times()[:4])
+    if time.time() > _START_UNTIL:
+        item.add_marker(pytest.mark.skip(reason="no time is left in this run"))
     return (yield)
 
 

@@ -1,7 +1,7 @@
 """Run the test suites of tests/budget.toml in parallel and compare their duration with the budget.
 
     python tools/run_tests.py [--part quick|test|ci|all] [--compiled] [--cores N] [--costs N]
-        [SUITE ...] [-- PYTEST ARGUMENTS]
+        [--start-until UNIX_TIME --commit HASH] [SUITE ...] [-- PYTEST ARGUMENTS]
 
 There are two tiers: `test` leaves out the tests marked thorough, and `all` runs every test. `quick` is a part of `test`.
 `ci` is the part of `all` that CI adds to `test`. The run ends by naming what it skipped, and writes each test's CPU time
@@ -16,10 +16,14 @@ always fails the run.
 
 A busy machine can break deadlines on a real clock. If up to three tests of a suite with `deadlines` fail, they run once more,
 alone, after all suites have ended. Those that then pass are listed as flaky. No other suite gets a second run.
+
+With `--start-until`, the suites marked `always` run first and whole. The other tests start only until that time. The commit
+chooses the order of their suites and each suite's first file, so on a slow machine every test gets its turn.
 """
 
 import argparse
 import asyncio
+import math
 import os
 import re
 import shutil
@@ -30,6 +34,7 @@ import tempfile
 import time
 import tomllib
 import xml.etree.ElementTree as ElementTree
+import zlib
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -73,6 +78,7 @@ class Suite:
     minutes: float
     cores: float
     is_quick: bool
+    always_runs: bool
     has_deadlines: bool
     fills: bool
     forks: bool
@@ -166,32 +172,41 @@ class Result:
 class Runner:
     """Runs suites as pytest processes that share `cores`. `scratch` holds their output, reports and lists of failures."""
 
-    def __init__(self, *, part: str, cores: float, extra: Sequence[str], scratch: Path) -> None:
+    def __init__(
+        self, *, part: str, cores: float, extra: Sequence[str], scratch: Path, start_until: float, commit: str
+    ) -> None:
         self._part = part
         self._cores = cores
         self._extra = extra
         self._scratch = scratch
+        self._start_until = start_until
+        self._commit = commit
         self._start = time.monotonic()
 
     async def run(self, suites: Sequence[Suite]) -> list[Result]:
-        """Run all suites, then rerun the few failures of suites with deadlines, one suite at a time."""
+        """Run the suites that can start in time, then rerun the few failures of those with deadlines, one at a time."""
         waiting = sorted(suites, key=self._rank)
         running: dict[asyncio.Task[Report], Suite] = {}
         reports: dict[str, Report] = {}
         is_alone = len(suites) == 1
         while waiting or running:
             for suite in tuple(waiting):
-                if not running or self._fit_together(suite, *running.values()):
+                if time.time() > self._start_until and not suite.always_runs:
+                    waiting.remove(suite)
+                elif not running or self._fit_together(suite, *running.values()):
                     waiting.remove(suite)
                     niceness = _FILLING_NICENESS if suite.fills and not is_alone else 0
                     self._say(f"{suite.name} begins (budget {suite.minutes:g} min)")
                     running[asyncio.create_task(self._pytest(suite, is_shown=is_alone, niceness=niceness))] = suite
+            if not running:
+                break
             done, _ = await asyncio.wait(running, timeout=_PROGRESS_S, return_when=asyncio.FIRST_COMPLETED)
             for task in done:
                 reports[running.pop(task).name] = task.result()
             if not done and not is_alone:
                 self._say(", ".join(f"{suite.name} {self._tests_done(suite)}" for suite in running.values()))
-        return [await self._judged(Result(suite=suite, first=reports[suite.name])) for suite in suites]
+        started = [suite for suite in suites if suite.name in reports]
+        return [await self._judged(Result(suite=suite, first=reports[suite.name])) for suite in started]
 
     def _fit_together(self, *suites: Suite) -> bool:
         """Whether each suite that computes has a core, and the suites with normal priority need no more than all cores."""
@@ -201,6 +216,9 @@ class Runner:
 
     def _rank(self, suite: Suite) -> tuple[bool, bool, float]:
         """Return the sort key: mostly idle suites first, so that others use their idle time, then the longest in this part."""
+        if self._commit:
+            turn = zlib.crc32(f"{suite.name} {self._commit}".encode())
+            return not suite.always_runs, False, turn
         return suite.cores >= 1, self._part == "test" and not suite.is_quick, -suite.minutes
 
     async def _judged(self, result: Result) -> Result:
@@ -222,6 +240,8 @@ class Runner:
         # COST: many container images set this variable, and hundreds of brokers and commands would each compile all
         # source.
         environment.pop("PYTHONDONTWRITEBYTECODE", None)
+        if self._commit and not suite.always_runs and not more:  # a failure must not become a skip in its rerun
+            environment |= {"TEST_START_UNTIL": str(self._start_until), "TEST_COMMIT": self._commit}
         if not suite.forks:
             environment.setdefault("TEST_FORK", "0")
         if suite.is_compiled:
@@ -315,6 +335,7 @@ def load_suites(*, is_compiled: bool = False) -> tuple[list[Suite], dict[str, fl
             minutes=float(entry["minutes"]),
             cores=float(entry["cores"]),
             is_quick=bool(entry.get("quick", False)),
+            always_runs=bool(entry.get("always", False)),
             has_deadlines=bool(entry.get("deadlines", False)),
             fills=bool(entry.get("fills", False)),
             forks=bool(entry.get("forks", True)),
@@ -391,6 +412,8 @@ def main() -> int:
         "--compiled", action="store_true", help="run the suites marked `compiled` on the result of `make compile`"
     )
     parser.add_argument("--costs", type=int, default=0, metavar="N", help="list the N tests with the most CPU time")
+    parser.add_argument("--start-until", type=float, default=math.inf, metavar="UNIX_TIME", help="start no test later")
+    parser.add_argument("--commit", default="", metavar="HASH", help="chooses the first tests for --start-until")
     parser.add_argument("suites", nargs="*", help="suite names from tests/budget.toml (default: all)")
     words = sys.argv[1:]
     split = words.index("--") if "--" in words else len(words)
@@ -401,12 +424,22 @@ def main() -> int:
         return 1
     if unknown := set(arguments.suites) - {suite.name for suite in suites}:
         parser.error(f"no such suite: {', '.join(sorted(unknown))}")
+    if bool(arguments.commit) != (arguments.start_until < math.inf):
+        parser.error("--start-until and --commit go together")
     wanted = [suite for suite in suites if not arguments.suites or suite.name in arguments.suites]
     start, budget = time.monotonic(), budgets[arguments.part]
     with tempfile.TemporaryDirectory() as scratch:
-        runner = Runner(part=arguments.part, cores=arguments.cores, extra=extra, scratch=Path(scratch))
+        runner = Runner(
+            part=arguments.part,
+            cores=arguments.cores,
+            extra=extra,
+            scratch=Path(scratch),
+            start_until=arguments.start_until,
+            commit=arguments.commit,
+        )
+        selected = [suite for suite in wanted if suite.selection(arguments.part)]
         try:
-            results = asyncio.run(runner.run([suite for suite in wanted if suite.selection(arguments.part)]))
+            results = asyncio.run(runner.run(selected))
         except KeyboardInterrupt:
             return 130
     minutes = (time.monotonic() - start) / 60
@@ -417,6 +450,8 @@ def main() -> int:
     print_table(results, minutes, budget)
     ran = [result.suite for result in results if result.first.tests or result.exit_code]
     print_skipped(results, [suite for suite in wanted if suite not in ran], arguments.part)
+    if late := [suite.name for suite in selected if suite not in [result.suite for result in results]]:
+        print(f"No time was left for the suites {', '.join(late)}.")
     has_failed = any(result.exit_code for result in results)
     return 1 if has_failed or (minutes > budget and os.environ.get("CI") == "true") else 0
 

@@ -169,6 +169,25 @@ def test_the_parts_divide_the_cases_of_a_sampled_test_and_report_its_cpu_time(pr
     assert costs.read_text() == f"{seconds}\ttests.right.test_right::test_a\n"
 
 
+def test_when_the_time_is_over_only_the_suites_marked_always_run(project: Path) -> None:
+    budget = BUDGET.replace('["tests/wrong"]', '["tests/wrong"]\nalways = true')
+    (project / "tests" / "budget.toml").write_text(budget)
+    code, lines = run(project, "--start-until", "1", "--commit", "a")
+    assert code == 1
+    assert "FAILED wrong: tests.wrong.test_wrong::test_b" in lines
+    assert lines[-1] == "No time was left for the suites right, busy, crashing."
+
+
+def test_the_commit_chooses_the_first_file_and_no_test_starts_too_late(project: Path) -> None:
+    late = "import time\ndef test_c(): pass\ndef test_d(): time.time = lambda: 2e10\n"
+    with_our_settings(project, late)
+    (project / "tests" / "right" / "test_first.py").write_text("def test_a(): assert False\n")
+    code, lines = run(project, "--start-until", "1e10", "--commit", "2", "right")
+    assert code == 0
+    assert lines[-1] == "Skipped 1 in test_first: no time is left in this run"
+    assert run(project, "--start-until", "1e10", "--commit", "3", "right")[0] == 1
+
+
 def test_the_run_ends_with_what_it_skipped_and_why(project: Path) -> None:
     skipping = "import pytest\n@pytest.mark.parametrize('n', [1, 2])\ndef test_a(n): pytest.skip('kcat is missing')\n"
     (project / "tests" / "right" / "test_right.py").write_text(skipping)
