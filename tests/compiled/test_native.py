@@ -59,6 +59,10 @@ def buffer(rng, size):
     return rng.choice((bytes, bytearray, memory, memory))(data)
 
 
+def maybe_held(rng, data):
+    return native.hold(data) if rng.random() < 0.3 else data
+
+
 def layout(rng, count):
     codes = rng.choices("bBhHiIq", k=count)
     return rng.choice("<>") + "".join(rng.choice(("", "", " ", "x", "3x")) + code for code in codes), codes
@@ -78,13 +82,14 @@ def test_both_bodies_have_the_same_names():
 def test_layout_reads():
     rng = Random(1)
     for _ in range(ROUNDS):
-        count = rng.choice((1, 2, 4, 6, 13))
+        count = rng.choice((1, 2, 3, 4, 6, 13))
         fields, _ = layout(rng, count)
         ours, theirs = native.Layout(fields), plain.Layout(fields)
         data = buffer(rng, max(0, ours.size + rng.randint(-2, 20)))
         at = position(rng, max(0, len(data) - ours.size))
         expected = outcome(theirs.unpack_from, data, at) if at >= 0 else REFUSED
-        assert (ours.size, outcome(getattr(ours, f"read{count}"), data, at)) == (theirs.size, expected), (fields, at)
+        found = outcome(getattr(ours, f"read{count}"), maybe_held(rng, data), at)
+        assert (ours.size, found) == (theirs.size, expected), (fields, at)
         assert outcome(ours.read2 if count != 2 else ours.read13, data, 0) == REFUSED
 
 
@@ -99,10 +104,13 @@ def test_layout_writes():
         expected, at = memory(target), position(rng, max(0, len(target) - ours.size))
         is_valid = packed != REFUSED and at >= 0 and not isinstance(target, bytes)
         result = outcome(theirs.pack_into, expected, at, *values) if is_valid else REFUSED
-        assert (outcome(ours.pack_into, target, at, *values), target) == (result, expected), (fields, at, values)
+        found = outcome(ours.pack_into, maybe_held(rng, target), at, *values)
+        assert (found, target) == (result, expected), (fields, at, values)
+        grown, expected = bytearray(target), bytearray(target)
+        assert (outcome(ours.append, grown, *values), grown) == (outcome(theirs.append, expected, *values), expected)
 
 
-@pytest.mark.parametrize("fields", ["", "i", "=i", ">Q", ">4s", ">d", ">14b"])
+@pytest.mark.parametrize("fields", ["", "i", "=i", ">Q", ">4s", ">d", ">14b", ">b250x"])
 def test_unsupported_layout_is_refused(fields):
     with pytest.raises((ValueError, LookupError)):
         native.Layout(fields)
@@ -118,7 +126,7 @@ def test_checksums():
         data = buffer(rng, rng.choice((0, 9, 70, 2100)))
         start, end, seed = position(rng, min(len(data), 60)), position(rng, len(data)), rng.getrandbits(32)
         expected = plain.crc_between(data, start, end, seed) if 0 <= start <= end <= len(data) else REFUSED
-        assert outcome(native.crc_between, data, start, end, seed) == expected, (len(data), start, end)
+        assert outcome(native.crc_between, maybe_held(rng, data), start, end, seed) == expected, (len(data), start, end)
 
 
 def test_copies():
@@ -141,11 +149,37 @@ def test_copies():
                 each.clear()  # this raises if a buffer was not released
 
 
+def test_views_and_appended_bytes():
+    rng = Random(8)
+    for _ in range(ROUNDS):
+        source, target = buffer(rng, rng.randrange(30)), bytearray(rng.randbytes(rng.randrange(5)))
+        start, size = position(rng, len(source)), position(rng, 10)
+        fits = min(start, size) >= 0 and start + size <= len(source)
+        view = plain.view_of(source, start, size) if fits else REFUSED
+        assert outcome(native.view_of, maybe_held(rng, source), start, size) == view
+        expected = bytearray(target)
+        result = plain.append_bytes(expected, source, start, size) if fits else REFUSED
+        assert (outcome(native.append_bytes, target, maybe_held(rng, source), start, size), target) == (
+            result,
+            expected,
+        )
+
+
+def test_memory_stays_in_place_while_it_is_held():
+    data = bytearray(8)
+    held = native.hold(data)
+    assert outcome(data.clear) == outcome(native.append_bytes, data, held, 0, 8) == REFUSED
+    assert outcome(native.Layout(">i").append, data, 1) == REFUSED
+    del held
+    assert outcome(native.append_bytes, data, data, 0, 8) == outcome(native.append_bytes, None, data, 0, 8) == REFUSED
+    data.clear()
+
+
 def test_unusable_buffers_are_refused():
     released = memory(bytes(16))
     released.release()
     for data in (released, memory(bytes(32))[::2], None, "sixteen letters.", [0] * 16):
-        assert outcome(native.Layout(">i").read1, data, 0) == REFUSED
+        assert outcome(native.hold, data) == outcome(native.Layout(">i").read1, data, 0) == REFUSED
         assert outcome(native.Layout(">i").pack_into, data, 0, 1) == REFUSED
         assert outcome(native.crc_between, data, 0, 8, 0) == REFUSED
         assert outcome(native.copy_bytes, data, 0, bytes(8), 0, 8) == REFUSED

@@ -150,7 +150,7 @@ def life_of_a_thousand_topics(large):
     assert not engine.open_partitions.with_hidden
     with large.measuring(COMMIT_LINES):
         large.tool.ok("DeleteTopics", topics=[{"name": name} for name in names], timeout_ms=TIMEOUT_MS)
-        until(lambda: (names[-1], 2) not in engine_of(large).open_partitions.by_name)
+        until(lambda: engine_of(large).open_partitions.named(names[-1], 2) is None)
 
 
 @covers("CreateTopics")

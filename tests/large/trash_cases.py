@@ -82,7 +82,7 @@ def settling_and_purging_a_full_trash(large):
         large.tool.ok("CreateTopics", topics=topics[first : first + 500], timeout_ms=TIMEOUT_MS)
     engine = engine_of(large)
     state, purger = engine.metadata.state, engine.trash_purger
-    until(lambda: all((name, index) in engine.open_partitions.by_name for name in names for index in PARTITIONS))
+    until(lambda: all(engine.open_partitions.named(name, index) for name in names for index in PARTITIONS))
     produce(large.tool, names, b"only in the WAL")
     with large.measuring(COMMIT_LINES):
         large.tool.ok("DeleteTopics", topics=[{"name": name} for name in names], timeout_ms=TIMEOUT_MS)

@@ -333,7 +333,7 @@ def end_of_partitions(engine: Engine) -> Callable[[str, int], int | None]:
     """Return a function that looks up the high watermarks of the partitions that this broker serves."""
 
     def end_of(topic: str, partition: int) -> int | None:
-        if (topic, partition) not in engine.open_partitions.by_name:
+        if engine.open_partitions.named(topic, partition) is None:
             return None
         try:
             return engine.partition(topic, partition).log.high_watermark

@@ -130,7 +130,7 @@ class Engine:
 
     def partition(self, topic: str, index: int) -> Partition:
         """The open partition; raises ClientFault UNKNOWN_TOPIC_OR_PARTITION or NOT_LEADER_OR_FOLLOWER."""
-        found = self.open_partitions.by_name.get((topic, index))
+        found = self.open_partitions.named(topic, index)
         if found is not None and found.is_open:
             return found
         row = self.metadata.state.topic(topic)

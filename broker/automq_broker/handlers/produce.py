@@ -35,9 +35,7 @@ Differences from Kafka:
 Ignored: trailing bytes after the batch that are less than a whole batch, as in Kafka.
 """
 
-from collections.abc import Iterator
 from functools import partial
-from operator import attrgetter
 from typing import TypeAlias
 
 from automq_broker.cluster.zone_traffic import Direction
@@ -73,7 +71,14 @@ from automq_broker.wire.apis.k00_produce import (
 from automq_broker.wire.batches import BATCH_HEADER_BYTES, COMPRESSION_MASK, MAGIC, TRANSACTIONAL
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.frames import LargeResponses
-from automq_broker.wire.produce import AcceptedRows, batch_count, response_row, response_topic
+from automq_broker.wire.produce import (
+    AcceptedRows,
+    ProducedBatches,
+    as_batches,
+    batch_count,
+    response_row,
+    response_topic,
+)
 
 _ZSTD, _ZSTD_SINCE = 4, 7
 _CODECS, _CODECS_BEFORE_ZSTD = frozenset(range(_ZSTD + 1)), frozenset(range(_ZSTD))
@@ -101,7 +106,6 @@ _SINGLE_COPY = ClientFault(
     ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND, "The batch has only one copy: no other broker serves as a follower."
 )
 _ADMIN_CLIENT_ID = "__admin_client"
-_RECORDS = attrgetter("records")
 
 _Result: TypeAlias = Deferred | ProduceResponse | None
 
@@ -185,14 +189,16 @@ def _append_topics(
         answered = response_topic(topic, rows)
         results.append(answered)
         name = _permitted(topic, context)
+        batches = as_batches(topic.partition_data)
         if context.services.zone_traffic is not None:
-            size = sum(map(len, filter(None, map(_RECORDS, topic.partition_data))))  # COST: no Python code per batch
-            context.count_zone_bytes(Direction.PRODUCE, name if isinstance(name, str) else "", size)
-        batches = iter(topic.partition_data)
-        while (data := _append_usual(name, batches, pending, request, answered)) is not None:
+            context.count_zone_bytes(Direction.PRODUCE, name if isinstance(name, str) else "", batches.size_bytes())
+        place = _append_usual(name, batches, 0, pending, request, answered)
+        while place < len(batches):
+            data = batches.data(place)
             row = response_row(data.index)
             rows.append(row)
             _produce(name, data, row, pending, request, answered)
+            place = _append_usual(name, batches, place + 1, pending, request, answered)
 
 
 def _when_durable(request: ProduceRequest, pending: _PendingResponse) -> _Result:
@@ -208,14 +214,15 @@ def _when_durable(request: ProduceRequest, pending: _PendingResponse) -> _Result
 
 def _append_usual(
     name: str | ClientFault,
-    batches: Iterator[PartitionProduceData],
+    batches: ProducedBatches,
+    first: int,
     pending: _PendingResponse,
     request: ProduceRequest,
     topic: TopicProduceResponse,
-) -> PartitionProduceData | None:
-    """Append a topic's next batches on the fast path. Returns the first batch that needs `_produce`, or None at the end."""
-    if isinstance(name, ClientFault):
-        return next(batches, None)
+) -> int:
+    """Append a topic's batches from `first` on the fast path. Returns the place of one that needs `_produce`, or the end."""
+    if isinstance(name, ClientFault) or first == len(batches):
+        return first
     context = pending.context
     services = context.services
     attributes = _CODECS if context.api_version >= _ZSTD_SINCE else _CODECS_BEFORE_ZSTD
@@ -227,12 +234,13 @@ def _append_usual(
     accepted = AcceptedRows()
     engine = services.engine
     copied_before = engine.appender.copied_total
-    unusual = engine.fast_appender.append(name, batches, accepted, attributes, passes)
-    if accepted:
+    appender = engine.fast_appender
+    unusual = appender.append(name, batches, first, accepted, attributes, passes)
+    if unusual > first:
         pending.has_usual = True
         if engine.appender.copied_total != copied_before and not (pending.copied and pending.copied[-1][1] is topic):
             pending.copied += ((name, topic),)
-        if unusual is None and not topic.partition_responses:
+        if unusual == len(batches) and not topic.partition_responses:
             topic.partition_responses = accepted
         else:
             topic.partition_responses += accepted

@@ -241,7 +241,7 @@ class CopyWorld(ClusterWorld):
         async with asyncio.timeout(within_s):
             while True:
                 for broker in self.brokers.values():
-                    partition = broker.engine.open_partitions.by_name.get((topic, 0))
+                    partition = broker.engine.open_partitions.named(topic, 0)
                     if broker.node_id != not_on and partition and partition.is_open and partition.is_announced:
                         return broker
                 await asyncio.sleep(0.05)

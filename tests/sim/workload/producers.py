@@ -10,7 +10,7 @@ from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire import records
 from automq_broker.wire.apis.k00_produce import PartitionProduceData
 from automq_broker.wire.codes import ErrorCode
-from automq_broker.wire.produce import AcceptedRows
+from automq_broker.wire.produce import AcceptedRows, as_batches
 from sim.checks.history import Key, Sent, Violation
 from sim.environment.process import BrokerProcess, Gone
 from sim.workload.clients import TRY_AGAIN, Client, Scene, find
@@ -22,9 +22,9 @@ _LACKS_COPY = (ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.NOT_ENOUGH_REPLICAS_AFTE
 
 def _append(engine: Engine, partition: Partition, batch: bytes, done: Done, timeout_s: float) -> None:
     """Append as the Produce handler does: on the fast path if that takes the batch."""
-    data, rows = PartitionProduceData(index=partition.index, records=memoryview(batch)), AcceptedRows()
-    is_named = engine.open_partitions.by_name.get((partition.topic, partition.index)) is partition
-    if not is_named or engine.fast_appender.append(partition.topic, iter([data]), rows, frozenset(range(5)), None):
+    batches, rows = as_batches([PartitionProduceData(index=partition.index, records=batch)]), AcceptedRows()
+    is_named = engine.open_partitions.named(partition.topic, partition.index) is partition
+    if not is_named or not engine.fast_appender.append(partition.topic, batches, 0, rows, frozenset(range(5)), None):
         engine.append(partition, bytearray(batch), done, timeout_s=timeout_s)
     else:
         appended = Appended(rows[0].base_offset, -1, rows[0].log_start_offset)

@@ -159,7 +159,7 @@ class Producers:
         return self.damaged(batch) if self.is_wrong() or self.is_wrong() else memoryview(batch)
 
     def next_sequence(self, topic, index, producer):
-        partition = self.engine.open_partitions.by_name.get((topic, index))
+        partition = self.engine.open_partitions.named(topic, index)
         known = partition and partition.log.producers.find(producer)
         if known is None:
             return 2**31 - 6 if producer == 3 else 0
@@ -234,7 +234,7 @@ def test_produce_stores_and_answers_the_same_with_and_without_its_fast_path(seed
 
     monkeypatch.setattr(PartitionLog, "prepare_usual", counted)
     responses, partitions, wal = run_virtual(produced(seed))
-    monkeypatch.setattr(FastAppender, "append", lambda _self, _topic, batches, *_: next(batches, None))
+    monkeypatch.setattr(FastAppender, "append", lambda _self, _topic, _batches, first, *_: first)
     expected_responses, expected_partitions, expected_wal = run_virtual(produced(seed))
     assert responses == expected_responses
     assert partitions == expected_partitions
@@ -272,7 +272,7 @@ def fetch_request(rng, engine):
     for name in rng.sample(["plain", "compacted"] + ["missing"] * (rng.random() < 0.05), rng.randint(1, 2)):
         wants = []
         for index in rng.sample(range(PARTITIONS + (rng.random() < 0.05)), rng.randint(1, PARTITIONS)):
-            partition = engine.open_partitions.by_name.get((name, index))
+            partition = engine.open_partitions.named(name, index)
             end, epoch = (partition.log.high_watermark, partition.log.leader_epoch) if partition else (0, 0)
             wants.append(
                 FetchPartition(

@@ -93,7 +93,7 @@ class Run:
     async def _leader(self) -> tuple[Node, ShareBroker, Any]:
         while True:
             for node, broker in self.nodes.values():
-                partition = broker.engine.open_partitions.by_name.get(("t", 0))
+                partition = broker.engine.open_partitions.named("t", 0)
                 if partition is not None and partition.is_open:
                     return node, broker, partition
             await asyncio.sleep(0.05)

@@ -110,7 +110,8 @@ class OpenPartitions:
         """Partitions that take only transaction markers, because their topic is or was in the trash."""
         self.has_withdrawn = asyncio.Event()
         """Set when a partition is withdrawn or its topic is restored. The closer clears it."""
-        self.by_name: dict[tuple[str, int], Partition] = {}
+        self.by_topic: dict[str, dict[int, Partition]] = {}
+        """The partitions that clients can name, by topic name and index. No topic's entry is empty."""
         self.by_stream: dict[StreamId, Partition] = {}
         self.copied: dict[StreamId, Partition] = {}
         self.has_had_copied = asyncio.Event()
@@ -531,7 +532,7 @@ class OpenPartitions:
         )
         self._follow_link(partition.topic, [partition])
         self.by_stream[stream.stream_id] = partition
-        self.by_name[topic.name, index] = partition
+        self.by_topic.setdefault(topic.name, {})[index] = partition
         if log.is_compacted and not log.end_offset:
             self.compacted_while_empty.add(stream.stream_id)
         if hidden.has_any(self._metadata.state, topic):
@@ -574,9 +575,16 @@ class OpenPartitions:
         self._cache.forget(partition.stream_id)
         self._producer_budget.leave(partition.log.producers)
 
+    def named(self, topic: str, index: int) -> Partition | None:
+        """Return the partition that clients mean by this name and index, if it is open here."""
+        partitions = self.by_topic.get(topic)
+        return None if partitions is None else partitions.get(index)
+
     def _remove_name(self, partition: Partition) -> None:
-        if self.by_name.get((partition.topic, partition.index)) is partition:
-            del self.by_name[partition.topic, partition.index]
+        if self.named(partition.topic, partition.index) is partition:
+            del self.by_topic[partition.topic][partition.index]
+            if not self.by_topic[partition.topic]:
+                del self.by_topic[partition.topic]
 
     def _mark_streams(self, stream_ids: Iterable[int]) -> None:
         for stream_id in stream_ids:

@@ -32,7 +32,7 @@ async def opened(life: Life, partitions: int = 1, name: str = "t", **configs: st
         topic_id = uuid.uuid5(uuid.NAMESPACE_OID, name)
         await life.control.submit(CreateTopic(name=name, topic_id=topic_id, partitions=partitions, configs=named))
     engine = life.running.engine
-    while not all((name, index) in engine.open_partitions.by_name for index in range(partitions)):
+    while not all(engine.open_partitions.named(name, index) for index in range(partitions)):
         await asyncio.sleep(0.01)
     return [engine.partition(name, index) for index in range(partitions)]
 

@@ -96,7 +96,7 @@ async def ready(life: Life) -> tuple[Partition, Partition]:
             topic_id = uuid.UUID(int=number)
             await life.control.submit(CreateTopic(name=name, topic_id=topic_id, partitions=1, configs=configs))
     engine = life.running.engine
-    while not {("kv", 0), ("other", 0)} <= engine.open_partitions.by_name.keys():
+    while not all(engine.open_partitions.named(name, 0) for name in ("kv", "other")):
         await asyncio.sleep(0.01)
     return engine.partition("kv", 0), engine.partition("other", 0)
 

@@ -147,7 +147,7 @@ class Scene:
         while True:
             index = self.rng.randrange(PARTITIONS)
             node, book = self.nodes[self.rng.choice(NODES)], self.books[index]
-            if (partition := node.running.engine.open_partitions.by_name.get(("t", index))) is not None:
+            if (partition := node.running.engine.open_partitions.named("t", index)) is not None:
                 reading = node.run(committed(node.running.engine, partition, 0, 300))
                 await asyncio.wait([reading], timeout=5)
                 if (

@@ -109,7 +109,7 @@ def test_deleted_topic_takes_no_record_for_its_successor_on_a_busy_broker() -> N
             engine.partition(TOPIC, 0)
         assert refusal.value.code == ErrorCode.NOT_LEADER_OR_FOLLOWER
         link.released.set()
-        while (engine.open_partitions.by_name.get((TOPIC, 0)) or deleted).topic_id != again.topic_id:
+        while (engine.open_partitions.named(TOPIC, 0) or deleted).topic_id != again.topic_id:
             await asyncio.sleep(0.01)
         assert engine.partition(TOPIC, 0).log.end_offset == 0
 

@@ -31,7 +31,7 @@ from automq_broker.wire.apis.k00_produce import PartitionProduceData
 from automq_broker.wire.apis.k01_fetch import FetchPartition, FetchRequest, FetchTopic
 from automq_broker.wire.batches import empty_batch
 from automq_broker.wire.codes import ErrorCode
-from automq_broker.wire.produce import AcceptedRows
+from automq_broker.wire.produce import AcceptedRows, as_batches
 from fakes.engine.engine_world import CAPACITY_BYTES, World
 from fakes.engine.moves_world import one_batch
 from fakes.engine.transactions import marker
@@ -167,8 +167,8 @@ def test_a_partition_refuses_batches_at_the_bound_and_continues_after_an_upload(
             sent = [one_batch(b"v", producer=5, sequence=number) for number in range(12)]
             async with engine.uploader.alone():
                 await partition.append(sent[0])
-                data = (PartitionProduceData(index=0, records=memoryview(each)) for each in sent[1:])
-                assert engine.fast_appender.append("t", data, rows, frozenset({0}), None) is not None
+                data = as_batches([PartitionProduceData(index=0, records=each) for each in sent[1:]])
+                assert engine.fast_appender.append("t", data, 0, rows, frozenset({0}), None) == 4
                 assert partition.log.end_offset == 5
                 for batch in sent[5:10]:
                     await partition.append(batch)

@@ -29,7 +29,7 @@ async def topic(life: Life, **configs: str) -> Partition:
     await life.start()
     given = {name.replace("_", "."): value for name, value in configs.items()}
     await life.control.submit(CreateTopic(name="t", topic_id=uuid.UUID(int=1), partitions=1, configs=given))
-    while ("t", 0) not in life.running.engine.open_partitions.by_name:
+    while life.running.engine.open_partitions.named("t", 0) is None:
         await asyncio.sleep(0.01)
     return life.running.engine.partition("t", 0)
 

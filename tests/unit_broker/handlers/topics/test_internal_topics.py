@@ -61,7 +61,7 @@ async def made_by_hand(context: RequestContext) -> None:
 
 async def written(life: Life, client_id: str) -> int:
     """Return the error code of a produce request to the first partition."""
-    while life.running.engine.open_partitions.by_name.get((GROUPS_TOPIC, 0)) is None:
+    while life.running.engine.open_partitions.named(GROUPS_TOPIC, 0) is None:
         await asyncio.sleep(0.01)
     data = [PartitionProduceData(index=0, records=BATCH)]
     request = ProduceRequest(
