@@ -1,6 +1,7 @@
 """Shared parts of the small-batch rows: their lanes, the warm-up of JVMs, CPU accounting, and interleaved rounds."""
 
 import math
+import os
 import shutil
 import sys
 import tempfile
@@ -9,11 +10,13 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from fakes.processes.broker_process import BrokerProcess
 from fakes.processes.child_process import ChildProcess, ServerFailed, wait_until
 
-from bench import programs
+from bench import pinning, programs
+from bench.delayed_s3 import ENVIRONMENT, delayed_s3
 from bench.lanes import MEMORY, Bench, Lane, Server, wait_zeroed
 from bench.outcome import Demand, NotMeasured, Row, middle
 
@@ -28,12 +31,18 @@ _JIT_BUSY_SHARE_MAX = 0.1
 class DisposableBroker(BrokerProcess):
     """A broker that `stop` kills: a final upload would cost time, and its failure would discard the row's figures."""
 
+    launcher: Sequence[str] = (sys.executable,)
     _is_killed = False
+
+    def command(self) -> list[str]:
+        """Return the command line."""
+        return [*self.launcher, *super().command()[1:]]
 
     def spawn(self) -> ChildProcess:
         """Exec without waiting."""
         self._is_killed = False
-        return super().spawn()
+        with pinning.starting_broker():
+            return super().spawn()
 
     def kill(self) -> None:
         """Send SIGKILL; `stop` does not take this for a crash."""
@@ -62,7 +71,9 @@ def new_broker(bench: Bench, bucket: str, settings: Mapping[str, str] | None = N
     """Our broker, not started."""
     if bench.subject != "automq":
         raise NotMeasured("this row does not support --subject kafka")
-    return DisposableBroker(bench.new_directory(), bucket=bucket, settings={**bench.settings, **(settings or {})})
+    broker = DisposableBroker(bench.new_directory(), bucket=bucket, settings={**bench.settings, **(settings or {})})
+    broker.launcher = bench.launcher
+    return broker
 
 
 @contextmanager
@@ -81,6 +92,17 @@ def our_lane(bench: Bench, settings: Mapping[str, str] | None = None) -> Iterato
     """A new broker with its bucket in memory, after one lap of its WAL."""
     with bucket_in_memory() as bucket, running(new_broker(bench, str(bucket), settings)) as lane:
         write_wal_lap(bench, lane)
+        yield lane
+
+
+@contextmanager
+def on_simulated_s3(bench: Bench, settings: Mapping[str, str]) -> Iterator[Lane]:
+    """A new broker whose bucket has the latency of S3."""
+    with (
+        delayed_s3(bench.new_directory()) as uri,
+        mock.patch.dict(os.environ, ENVIRONMENT),
+        running(new_broker(bench, uri("data"), settings)) as lane,
+    ):
         yield lane
 
 
@@ -127,10 +149,10 @@ def broker_cpu_seconds(lane: Lane) -> float:
     return lane.process.cpu_seconds() - jit_seconds(lane.process.pid)
 
 
-def wait_uploaded(lane: Lane) -> None:
+def wait_uploaded(lane: Lane, every_s: float = 0.25) -> None:
     """Wait until our broker has uploaded every record. Returns at once for Kafka."""
     if isinstance(server := lane.server, BrokerProcess):
-        wait_until(lambda: not server.status()["wal"]["waiting_for_upload_bytes"], 120, "the upload", every_s=0.25)
+        wait_until(lambda: not server.status()["wal"]["waiting_for_upload_bytes"], 120, "the upload", every_s=every_s)
 
 
 def warm_up(bench: Bench, pids: Sequence[int], load: Callable[[], object], *, limit_s: float = 60.0) -> str:

@@ -3,6 +3,7 @@
 import itertools
 import os
 import shutil
+import sys
 import tempfile
 import time
 from collections.abc import Iterator, Mapping
@@ -17,7 +18,7 @@ from fakes.processes.broker_process import BrokerProcess
 from fakes.processes.child_process import ChildProcess, wait_until
 from fakes.processes.kafka_peer import KafkaPeer
 
-from bench import cloud_disk
+from bench import cloud_disk, pinning
 from bench.java_clients import JavaClients
 from bench.outcome import NotMeasured
 
@@ -65,6 +66,8 @@ class Bench:
     """The cases of the row `catch_up`; all of them if empty."""
     settings: Mapping[str, str] = field(default_factory=dict)
     """Settings of our broker in `catch_up` and the small-batch rows, unless a row sets them itself."""
+    launcher: tuple[str, ...] = (sys.executable,)
+    """The start of the command line of `comparison.new_broker`, which ends with a Python interpreter."""
     _numbers: Iterator[int] = field(default_factory=itertools.count)
     _kafka: KafkaPeer | None = None
     _ours: Server | None = None
@@ -85,6 +88,8 @@ class Bench:
             self._kafka = kafka_peer(self.directory / "kafka")
             with cloud_disk.preloaded(self.directory):  # this Kafka also serves the rows that use a cloud disk
                 self._kafka.start()
+        assert self._kafka.process is not None
+        pinning.pin_broker(self._kafka.process.pid)
         return self._kafka
 
     def java_clients(self, program: str = "Applications") -> JavaClients:

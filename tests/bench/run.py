@@ -2,7 +2,7 @@
 
 make bench                                   # one broker beside Kafka, over an hour
 make bench ARGS="--rows small_batches"       # many partitions and small batches, about 30 minutes
-make bench ARGS="--baseline ../release"      # five rows against another checkout
+make bench ARGS="--baseline ../release"      # some rows against another checkout
 make bench ARGS="--rows catch_up --cases one wide_ten --without-kafka"
 make bench-cluster                           # several brokers: moves, ends, takeover; without a peer
 make bench ARGS="--rows batch_cpu,ack_latency --rounds 5"
@@ -18,12 +18,13 @@ import tempfile
 import time
 import traceback
 from collections.abc import Iterator
+from contextlib import nullcontext
 from dataclasses import asdict, replace
 from pathlib import Path
 
 from fakes.processes.kafka_peer import missing_tools
 
-from bench import machine, programs
+from bench import machine, pinning, programs
 from bench.comparison import form_of
 from bench.lanes import Bench
 from bench.large_cluster.scenarios import SCENARIOS
@@ -165,6 +166,9 @@ _LATENCY_ROWS = {
 }
 """Rows that run with CPU idle states disabled, for all lanes alike."""
 
+_PINNED_ROWS = {"batch_cpu", "catch_up", "uploads_mixed"}
+"""Rows in which each broker has one CPU, and everything else has the others."""
+
 
 def play(bench: Bench, names: list[str]) -> Iterator[list[Row]]:
     """Yield the rows of each named benchmark. One that fails or cannot be measured becomes a row with the reason."""
@@ -187,6 +191,12 @@ def play(bench: Bench, names: list[str]) -> Iterator[list[Row]]:
 
 
 def _measured(bench: Bench, name: str) -> list[Row]:
+    is_pinned = name in _PINNED_ROWS or (bench.baseline is not None and name == "sustained")
+    with pinning.pinned() if is_pinned else nullcontext():
+        return _measured_awake(bench, name)
+
+
+def _measured_awake(bench: Bench, name: str) -> list[Row]:
     if bench.baseline is not None:
         return baseline.ROWS[name](bench)
     if name not in _LATENCY_ROWS:
@@ -228,7 +238,7 @@ def main() -> int:
     )
     given = [name.strip() for name in rows_wanted.split(",") if name.strip()]
     names = [name for each in given for name in (SMALL_BATCH_ROWS if each == "small_batches" else [each])]
-    if unknown := [name for name in names if name not in ROWS | CLUSTER_ROWS]:
+    if unknown := [name for name in names if name not in ROWS | CLUSTER_ROWS | baseline.ROWS]:
         parser.error(f"no such rows: {', '.join(unknown)}; there are {', '.join(ROWS | CLUSTER_ROWS)}")
     if arguments.rounds < 1 or not arguments.scale > 0:
         parser.error("--rounds and --scale must be above 0")
@@ -239,6 +249,8 @@ def main() -> int:
             parser.error(f"--baseline has only the rows {', '.join(baseline.ROWS)}")
         if not baseline.python_of(arguments.baseline).exists():
             parser.error(f"{arguments.baseline} has no .venv; run `make setup` there")
+    elif "batch_instructions" in names:
+        parser.error("batch_instructions needs --baseline")
     elif set(names) & ROWS.keys() and (install := missing_tools()) is not None:
         parser.error(f"the peer is Apache Kafka from its jars; bring Java and Maven with: {install}")
     programs.build()

@@ -16,8 +16,7 @@ from fakes.processes.child_process import die_with_parent, wait_until
 from fakes.processes.zoned_cluster import metric
 
 from bench import programs
-from bench.comparison import new_broker, progress, raw_load, running
-from bench.delayed_s3 import ENVIRONMENT, delayed_s3
+from bench.comparison import on_simulated_s3, progress, raw_load
 from bench.lanes import Bench, Lane, create_topic, wait_zeroed
 
 VALUE_BYTES = 1024
@@ -136,11 +135,7 @@ def compact_objects(topic: StoredTopic) -> None:
 @contextmanager
 def on_our_broker(bench: Bench, partitions: int, fill: Fill) -> Iterator[StoredTopic]:
     """A new broker with a default pod's caches, and a bucket with one filled topic."""
-    with (
-        delayed_s3(bench.new_directory()) as uri,
-        mock.patch.dict(os.environ, ENVIRONMENT),
-        running(new_broker(bench, uri("data"), {**POD_CACHES, **bench.settings})) as lane,
-    ):
+    with on_simulated_s3(bench, {**POD_CACHES, **bench.settings}) as lane:
         create_topic(lane.server.bootstrap, "backlog", partitions=partitions)
         yield _filled(bench, StoredTopic(lane=lane, name="backlog", partitions=partitions), fill)
 

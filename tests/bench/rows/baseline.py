@@ -1,21 +1,25 @@
-"""Five rows against another checkout of this project instead of Kafka, to find regressions: `--baseline DIRECTORY`."""
+"""Some rows against another checkout of this project instead of Kafka, to find regressions: `--baseline DIRECTORY`."""
 
 import json
 import os
+import re
+import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
-from bench import programs
+from bench import programs, stored_topic
 from bench.comparison import (
-    DisposableBroker,
     Figures,
     Rounds,
     bucket_in_memory,
     interleave,
+    new_broker,
+    on_simulated_s3,
     ratio_row,
     raw_load,
     running,
@@ -24,14 +28,19 @@ from bench.comparison import (
     write_wal_lap,
 )
 from bench.lanes import Bench, Lane, wait_zeroed
-from bench.outcome import Demand, Measure, Row, middle
+from bench.outcome import Demand, Measure, NotMeasured, Row, middle
 from bench.rows import batches, throughput
+from bench.rows import catch_up as rows_catch_up
 from bench.rows import sustained as rows_sustained
 
 _THIS_CHECKOUT = Path(__file__).resolve().parents[3]
 _NO_LESS = Demand(must=0.95)
 _NO_MORE = Demand(must=1.05, is_least=False)
 _SUSTAINED_S = 10.0
+_COUNTED = {"s3.wal.upload.interval.ms": "10000", "s3.wal.capacity": str(512 << 20)}
+"""Under callgrind, an upload then has about as many batches as after a second at full speed."""
+_COUNTED_REQUESTS = 1000
+_COUNTED_MS_MAX = 300_000
 _FETCH_REPEATS = 5
 _REQUESTS_SCALE = 0.125
 """Half a virtual hour, in which object compaction runs six times."""
@@ -53,26 +62,23 @@ def python_of(checkout: Path) -> Path:
     return checkout / ".venv" / "bin" / "python"
 
 
-class _BrokerOfCheckout(DisposableBroker):
-    checkout: Path
-
-    def command(self) -> list[str]:
-        return [str(python_of(self.checkout)), *super().command()[1:]]
-
-
 def _checkouts(bench: Bench) -> dict[str, Path]:
     assert bench.baseline is not None
     return {"ours": _THIS_CHECKOUT, "baseline": bench.baseline}
 
 
+def _of_checkout(bench: Bench, name: str, *prefix: str) -> Bench:
+    return replace(bench, launcher=(*prefix, str(python_of(_checkouts(bench)[name]))))
+
+
 @contextmanager
-def _lane(bench: Bench, name: str, settings: Mapping[str, str] | None = None) -> Iterator[Lane]:
-    with bucket_in_memory() as bucket:
-        broker = _BrokerOfCheckout(bench.new_directory(), bucket=str(bucket), settings=settings)
-        broker.checkout = _checkouts(bench)[name]
-        with running(broker) as lane:
-            wait_zeroed(broker)
-            yield replace(lane, name=name)
+def _lane(bench: Bench, name: str, settings: Mapping[str, str] | None = None, *prefix: str) -> Iterator[Lane]:
+    with (
+        bucket_in_memory() as bucket,
+        running(new_broker(_of_checkout(bench, name, *prefix), str(bucket), settings)) as lane,
+    ):
+        wait_zeroed(lane.server)
+        yield replace(lane, name=name)
 
 
 @contextmanager
@@ -82,12 +88,12 @@ def _lanes(bench: Bench, settings: Mapping[str, str] | None = None) -> Iterator[
 
 
 def sustained(bench: Bench) -> list[Row]:
-    """The load of `sustained` in rounds of 10 s. Each has a new broker, because a bucket in memory only grows."""
+    """The load of `sustained` in rounds of 10 s. Each has a new broker, because the simulated S3 only grows."""
     rounds: Rounds = {name: [] for name in _checkouts(bench)}
     shortened = replace(bench, scale=bench.scale * _SUSTAINED_S / rows_sustained.SECONDS)
     for turn in range(bench.rounds):
         for name in reversed(rounds) if turn % 2 else rounds:
-            with _lane(bench, name) as lane:
+            with on_simulated_s3(_of_checkout(bench, name), stored_topic.POD_CACHES) as lane:
                 write_wal_lap(bench, lane)
                 result = rows_sustained.produce_at_full_speed(shortened, lane)
             rounds[name].append({"mb_per_s": result["megabytes_per_second"], "cpu_per_gb": result["cpu_per_gb"]})
@@ -95,6 +101,22 @@ def sustained(bench: Bench) -> list[Row]:
         ratio_row("sustained produce 1 KB / baseline", "MB/s", rounds, "mb_per_s", _NO_LESS),
         ratio_row("broker CPU for a sustained GB / baseline", "s", rounds, "cpu_per_gb", _NO_MORE),
     ]
+
+
+def catch_up(bench: Bench) -> list[Row]:
+    """The case `one` of `catch_up`."""
+    with ExitStack() as stack:
+        topics = {
+            name: stack.enter_context(
+                stored_topic.on_our_broker(_of_checkout(bench, name), 100, stored_topic.fill_plain)
+            )
+            for name in _checkouts(bench)
+        }
+        rows_catch_up.warm_consumers(bench, topics["ours"])
+        lanes = [replace(topic.lane, name=name) for name, topic in topics.items()]
+        case = rows_catch_up.CASES["one"]
+        rounds = interleave(bench, lanes, lambda lane: rows_catch_up.measure_case(bench, case, topics[lane.name]))
+    return [ratio_row("catch-up of one consumer / baseline", "MB/s", rounds, "mb_per_s", _NO_LESS)]
 
 
 def batch_cpu(bench: Bench) -> list[Row]:
@@ -115,6 +137,40 @@ def batch_cpu(bench: Bench) -> list[Row]:
         ratio_row("one-record batches / baseline", "per s", rounds, "per_s", _NO_LESS),
         ratio_row("broker CPU per one-record batch / baseline", "µs", rounds, "cpu_us", _NO_MORE),
     ]
+
+
+def batch_instructions(bench: Bench) -> list[Row]:
+    """The instructions of all broker threads for the load of `batch_cpu` and its upload, counted once by callgrind.
+
+    The bucket is a directory, because valgrind lacks the processor's SHA instructions, with which uploads to S3 are signed.
+    """
+    rounds = {name: [{"count": _instructions(bench, name, bench.directory / name)}] for name in _checkouts(bench)}
+    demand = Demand(must=0.7, aim=0.5, is_least=False)
+    return [ratio_row("instructions per one-record batch / baseline", "", rounds, "count", demand)]
+
+
+def _instructions(bench: Bench, name: str, output: Path) -> float:
+    if shutil.which("valgrind") is None:
+        raise NotMeasured("valgrind is missing")
+    prefix = ["valgrind", "--tool=callgrind", "--trace-children=yes", "--instr-atstart=no"]
+    with (
+        _lane(bench, name, _COUNTED, *prefix, f"--callgrind-out-file={output}") as lane,
+        bench.topic(lane, partitions=batches.PARTITIONS) as topic,
+    ):
+        control = partial(_control_callgrind, lane.process.pid)
+        batches.load_with_cpu(lane, topic, requests=_COUNTED_REQUESTS // 2, window_ms=_COUNTED_MS_MAX)
+        control("--instr=on")
+        totals = raw_load(lane, topic, requests=_COUNTED_REQUESTS, window_ms=_COUNTED_MS_MAX)["total"]
+        wait_uploaded(lane, every_s=3)  # the responses to these requests are counted too
+        control("--dump")
+        control("--instr=off")
+    summary = re.search(r"^summary: (\d+)", Path(f"{output}.1").read_text(), re.MULTILINE)
+    assert summary is not None
+    return float(int(summary[1]) / totals["acked"])
+
+
+def _control_callgrind(pid: int, option: str) -> None:
+    subprocess.run(["callgrind_control", option, str(pid)], check=True, capture_output=True)
 
 
 def small_requests(bench: Bench) -> list[Row]:
@@ -176,5 +232,6 @@ def s3_requests(bench: Bench) -> list[Row]:
 
 
 ROWS: dict[str, Measure] = {
-    row.__name__: row for row in (sustained, batch_cpu, small_requests, fetch_from_cache, s3_requests)
+    row.__name__: row
+    for row in (sustained, catch_up, batch_cpu, batch_instructions, small_requests, fetch_from_cache, s3_requests)
 }

@@ -19,6 +19,7 @@ from bench.comparison import (
     figure_row,
     interleave,
     jit_seconds,
+    on_simulated_s3,
     our_lane,
     ratio_row,
     raw_load,
@@ -26,6 +27,7 @@ from bench.comparison import (
     wait_uploaded,
     warm_up,
     worst_row,
+    write_wal_lap,
 )
 from bench.lanes import Bench, Lane, wait_zeroed
 from bench.outcome import Demand, Row
@@ -82,14 +84,16 @@ def batch_cpu(bench: Bench) -> list[Row]:
             "batches_per_fetch": read["read"] / max(1, read["fetches"]),
         }
 
-    with both_lanes(bench, PROMPT_UPLOADS) as lanes:
+    with on_simulated_s3(bench, PROMPT_UPLOADS) as ours:
+        write_wal_lap(bench, ours)
+        lanes = [ours, *([Lane(name="kafka", server=bench.kafka())] if bench.has_kafka else [])]
         warm = _warm_kafka(bench, lanes, {}, {"readers": _TAIL_READERS, **_TAIL_LOAD, "period_ms": 20})
         wait_uploaded(lanes[0])
         rounds = interleave(bench, lanes, measure)
     title = "broker CPU per one-record batch"
     return [
         ratio_row(
-            f"{title}, produced and uploaded / Kafka", "µs", rounds, "produce_us", Demand(must=0.5, aim=0.35, is_least=False),
+            f"{title}, produced and uploaded / Kafka", "µs", rounds, "produce_us", Demand(must=0.5, aim=0.3, is_least=False),
             f"batches per second: {by_round(rounds, 'batches_per_s')}", warm,
         ),
         ratio_row(

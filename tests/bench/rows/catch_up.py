@@ -136,8 +136,8 @@ def catch_up(bench: Bench) -> list[Row]:
 def one_consumer(bench: Bench, topic: StoredTopic, title: str) -> list[Row]:
     """The case `one` for a backlog of another row, without Kafka."""
     case = _Case(title=title)
-    _warm_consumers(bench, topic)
-    return _rows(case, repeat(bench, lambda: _measure(bench, case, topic)))
+    warm_consumers(bench, topic)
+    return _rows(case, repeat(bench, lambda: measure_case(bench, case, topic)))
 
 
 def _backlog_rows(bench: Bench, partitions: int, fill: Fill, names: Sequence[str]) -> list[Row]:
@@ -169,17 +169,17 @@ def _rounds(bench: Bench, case: _Case, ours: StoredTopic, kafka: Callable[[], St
     if case.prepare is not None:
         case.prepare(ours)
     if case.read is not _librdkafka:
-        _warm_consumers(bench, ours)
+        warm_consumers(bench, ours)
     topics = {"ours": ours, "kafka": kafka()} if bench.has_kafka and case.is_beside_kafka else {"ours": ours}
     lanes = [topic.lane for topic in topics.values()]
-    rounds = interleave(bench, lanes, lambda lane: _measure(bench, case, topics[lane.name]))
+    rounds = interleave(bench, lanes, lambda lane: measure_case(bench, case, topics[lane.name]))
     is_slow = middle([each["mb_per_s"] for each in rounds["ours"]]) < _MB_PER_S_MIN
     if bench.has_kafka and "kafka" not in rounds and is_slow and case.speed and case.speed.must == _MB_PER_S_MIN:
-        rounds |= interleave(bench, [kafka().lane], lambda _: _measure(bench, case, kafka()))
+        rounds |= interleave(bench, [kafka().lane], lambda _: measure_case(bench, case, kafka()))
     return rounds
 
 
-def _warm_consumers(bench: Bench, topic: StoredTopic) -> None:
+def warm_consumers(bench: Bench, topic: StoredTopic) -> None:
     """Give a new JVM one pass that is not measured."""
     if not (warm_ups := bench.java_clients("CatchUp").warm_ups):
         _java(bench, topic, scaled_ms(bench, _WARM_UP_S))
@@ -192,7 +192,8 @@ def _counters(topic: StoredTopic) -> tuple[float, float, float]:
     return gets, topic.metric("automq_bucket_bytes_total", 'direction="in"'), broker_cpu_seconds(topic.lane)
 
 
-def _measure(bench: Bench, case: _Case, topic: StoredTopic) -> Figures:
+def measure_case(bench: Bench, case: _Case, topic: StoredTopic) -> Figures:
+    """Read the backlog once, through empty caches."""
     topic.empty_caches(case.settings)
     process, records_before = topic.lane.process, topic.records()
     Path(f"/proc/{process.pid}/clear_refs").write_text("5")  # resets the peak RSS
@@ -261,7 +262,7 @@ def _other_clients_rows(bench: Bench, case: _Case, topic: StoredTopic) -> list[R
             figures |= {key: beside[key], f"{key}_alone": alone[key]}
         return figures
 
-    _warm_consumers(bench, topic)
+    warm_consumers(bench, topic)
     warm = applications.warm(bench, [topic.lane], _OTHER_CLIENTS)
     with machine.awake():
         rounds = repeat(bench, measure)
@@ -269,7 +270,7 @@ def _other_clients_rows(bench: Bench, case: _Case, topic: StoredTopic) -> list[R
     for key, figure in (("ack_p99", "ack p99"), ("delivery_p99", "tail latency p99")):
         row = figure_row(
             f"{case.title}: {figure} of other clients / without", "ms", rounds, key,
-            Demand(must=3, aim=1.5, is_least=False), f"without: {by_round(rounds, f'{key}_alone')}",
+            Demand(must=2.5, aim=1.2, is_least=False), f"without: {by_round(rounds, f'{key}_alone')}",
         )  # fmt: skip
         row.value = middle(row.samples["ours"]) / middle([each[f"{key}_alone"] for each in rounds["ours"]])
         row.value_unit = "×"

@@ -9,18 +9,15 @@ Each row runs once and ignores `--scale`, because its counts depend on the sizes
 """
 
 import math
-import os
 import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import NamedTuple
-from unittest import mock
 
 from automq_broker.cost.uploads import BucketTraffic, bucket_traffic
 from bench import programs
-from bench.comparison import new_broker, progress, raw_load, running, wait_uploaded
-from bench.delayed_s3 import ENVIRONMENT, delayed_s3
+from bench.comparison import on_simulated_s3, progress, raw_load, wait_uploaded
 from bench.lanes import Bench, Lane, create_topic
 from bench.outcome import Demand, NotMeasured, Row, middle, not_measured, spread
 from bench.rows import catch_up
@@ -123,11 +120,7 @@ def _measure(
     catch_up_title: str = "",
 ) -> _Result:
     """Write the topics, and then let the broker merge with the settings of each phase."""
-    with (
-        delayed_s3(bench.new_directory()) as uri,
-        mock.patch.dict(os.environ, ENVIRONMENT),
-        running(new_broker(bench, uri("data"), POD_CACHES | _WHILE_WRITING)) as lane,
-    ):
+    with on_simulated_s3(bench, POD_CACHES | _WHILE_WRITING) as lane:
         for topic in topics:
             configs = {"retention.ms": str(1000 * topic.retention_s), "segment.ms": str(1000 * topic.segment_s)}
             create_topic(lane.server.bootstrap, topic.name, partitions=topic.partitions, configs=configs)
