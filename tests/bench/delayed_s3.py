@@ -27,6 +27,8 @@ from xml.sax.saxutils import escape
 import crc32c
 from fakes.processes.child_process import ChildProcess, free_ports
 
+from bench import pinning
+
 ENVIRONMENT = {"AWS_ACCESS_KEY_ID": "bench", "AWS_SECRET_ACCESS_KEY": "bench"}
 
 _WRITE_S, _READ_S = (0.1, 0.2), (0.03, 0.06)
@@ -215,6 +217,8 @@ def delayed_s3(directory: Path) -> Iterator[Callable[[str], str]]:
     server = ChildProcess(command, log_path=directory / "s3.log", environment={"PYTHONPATH": path})
     try:
         server.wait_ready(is_listening, 30)
+        if pinning.is_pinned():
+            pinning.give_way(server.pid)
         query = urlencode({"endpoint": f"http://127.0.0.1:{port}", "region": "us-east-1", "pathStyle": "true"})
         yield lambda prefix: f"s3://bench/{prefix}?{query}"
     finally:

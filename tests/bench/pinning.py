@@ -37,10 +37,25 @@ def starting_broker() -> Iterator[None]:
         os.sched_setaffinity(0, own)
 
 
+def is_pinned() -> bool:
+    """Whether the caller is within `pinned`."""
+    return os.sched_getaffinity(0) != _ALL
+
+
 def pin_broker(pid: int) -> None:
     """Within `pinned`, move a running broker to the brokers' CPU."""
-    if os.sched_getaffinity(0) != _ALL:
+    if is_pinned():
         _move(pid, _BROKER)
+
+
+def give_way(pid: int) -> None:
+    """Let the other clients go before this process, which for users runs on another machine than they do."""
+    with suppress(FileNotFoundError):  # Linux divides a CPU among sessions first, if it was built to
+        if os.getsid(pid) != os.getsid(0):
+            Path(f"/proc/{pid}/autogroup").write_text("19")
+    for thread in Path(f"/proc/{pid}").glob("task/*"):
+        with suppress(ProcessLookupError):
+            os.sched_setscheduler(int(thread.name), os.SCHED_IDLE, os.sched_param(0))
 
 
 def _move(pid: int, cpus: Set[int]) -> None:

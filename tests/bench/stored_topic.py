@@ -53,6 +53,12 @@ class StoredTopic:
         server = self.lane.server
         return metric(server.metrics(), name, labels) if isinstance(server, BrokerProcess) else 0.0
 
+    def loop_waits(self) -> dict[str, float]:
+        """Our broker's sampled waits of ready requests since its start: milliseconds by cause, and page faults."""
+        causes = ("work", "scheduler", "gil")
+        waits = {each: 1000 * self.metric("automq_loop_wait_seconds_total", f'cause="{each}"') for each in causes}
+        return waits | {"page_faults": self.metric("automq_loop_wait_page_faults_total")}
+
     def empty_caches(self, settings: Mapping[str, str] | None = None) -> None:
         """Restart our broker, with `settings` until the next restart. Kafka keeps its page cache."""
         if not isinstance(broker := self.lane.server, BrokerProcess):

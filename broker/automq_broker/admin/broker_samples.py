@@ -5,7 +5,7 @@ Functions that visit every partition or offset run in steps, so their samples ar
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
-from itertools import islice
+from itertools import chain, islice
 from operator import attrgetter
 from typing import Protocol
 
@@ -265,9 +265,8 @@ def partition_samples(engine: Engine) -> Steps[list[Sample]]:
     """Return the number of producers, and the end offsets, of the partitions that this broker serves."""
     partitions = engine.open_partitions
     producers = yield from mapped(lambda each: len(each.log.producers), list(partitions.by_stream.values()), 1)
-    ends = yield from mapped(
-        lambda each: (each.topic, each.index, each.log.high_watermark), list(partitions.by_name.values()), 1
-    )
+    named = list(chain.from_iterable(map(dict.values, partitions.by_topic.values())))
+    ends = yield from mapped(lambda each: (each.topic, each.index, each.log.high_watermark), named, 1)
     return [Sample(metrics.PRODUCERS, sum(producers)), *(yield from in_steps(end_samples(ends)))]
 
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from automq_broker.adapters.bucket.metered import MeteredBucket
 from automq_broker.adapters.credentials.secret_files import SecretFiles
 from automq_broker.adapters.process.cpu_limit import cpu_limit
+from automq_broker.adapters.process.loop_waits import LoopWaits
 from automq_broker.admin import broker_samples, copy_samples
 from automq_broker.admin.api import ClusterApi
 from automq_broker.admin.broker_status import BrokerStatus, MemoryBudgets, ServingBroker
@@ -88,6 +89,9 @@ class AdminPages:
         self._metrics.add_source(self.meters.samples)
         self._metrics.add_source(self._loop_watch.samples)
         supervisor.start("loop watch", self._loop_watch.run())
+        waits = LoopWaits()
+        self._metrics.add_source(waits.samples)
+        supervisor.start("loop waits", waits.run())
         address = self._settings.admin_address
         if address is None:
             return

@@ -23,6 +23,7 @@ from automq_broker.adapters.data_directory import DataDirectory
 from automq_broker.adapters.missing_bucket import refuse_missing_cluster_directory
 from automq_broker.adapters.process.buffer_pool import SlabPool
 from automq_broker.adapters.process.event_loop import freeze_gc
+from automq_broker.adapters.process.io_threads import BROKER_CONCURRENCY
 from automq_broker.adapters.process.logging_setup import set_level
 from automq_broker.adapters.process.memory_trim import release_idle_memory, trim_memory_periodically
 from automq_broker.adapters.process.thread_pool import ThreadWorkers
@@ -203,7 +204,9 @@ class Broker:
         settings = self._settings
         disk_wal_uri = settings.wal_uri if settings.wal_bucket_uri is None else None
         await refuse_missing_cluster_directory(settings.bucket_uri, settings.node.cluster_id, disk_wal_uri)
-        self._bucket = await stack.enter_async_context(checked_bucket(self._settings.bucket_uri, self._pages.starting))
+        self._bucket = await stack.enter_async_context(
+            checked_bucket(self._settings.bucket_uri, self._pages.starting, BROKER_CONCURRENCY)
+        )
         self._pages.watch_bucket(self._bucket)
         self._device, self._bucket.wal_bucket = await stack.enter_async_context(
             wal_device(self._settings, self._pages.starting)

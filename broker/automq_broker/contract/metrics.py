@@ -78,6 +78,13 @@ LOOP_DELAY = Metric(
     Kind.HISTOGRAM,
     "Delay with which the event loop runs a timer, which is its queueing delay.",
 )
+LOOP_WAIT = _counter(
+    "automq_loop_wait_seconds_total", "Sampled waits of a ready request. Causes: work, scheduler, gil.", "cause"
+)
+LOOP_WAIT_SAMPLES = _counter("automq_loop_wait_samples_total", "Samples of those waits.")
+LOOP_WAIT_PAGE_FAULTS = _counter(
+    "automq_loop_wait_page_faults_total", "The event loop's page faults during those waits."
+)
 UTILISATION = _counter(
     "automq_utilisation_seconds_total",
     "The rate is a resource's utilisation, 1 at its limit. Resources: processing, and wal if s3.wal.bandwidth is set.",

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from pathlib import Path
 
-from bench import machine, programs, stored_topic
+from bench import machine, pinning, programs, stored_topic
 from bench.comparison import (
     Figures,
     Rounds,
@@ -257,12 +257,14 @@ def _other_clients_rows(bench: Bench, case: _Case, topic: StoredTopic) -> list[R
                 bench, topic.lane, _OTHER_CLIENTS, at_window_start=lambda: reads.append(pool.submit(read))
             )
         result = reads[0].result()
-        figures = {"mb_per_s": result["bytes"] / result["seconds"] / 1e6}
+        figures = {"mb_per_s": result["bytes"] / result["seconds"] / 1e6, **topic.loop_waits()}
+        figures |= {key: beside[key] for key in ("broker_cores", "client_cores")}
         for key in ("ack_p99", "delivery_p99"):
             figures |= {key: beside[key], f"{key}_alone": alone[key]}
         return figures
 
     warm_consumers(bench, topic)
+    pinning.give_way(bench.java_clients("CatchUp").pid)
     warm = applications.warm(bench, [topic.lane], _OTHER_CLIENTS)
     with machine.awake():
         rounds = repeat(bench, measure)

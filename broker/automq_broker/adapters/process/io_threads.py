@@ -4,9 +4,10 @@ import asyncio
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeVar
 
+from automq_broker.adapters.process.scheduling import lower_thread_priority
 from automq_broker.bucket_client.bulkhead import Bulkhead
 from automq_broker.bucket_client.congestion import WAL_TIMEOUT_S
 
@@ -30,10 +31,14 @@ class BucketConcurrency:
     readers: int
     writers: int
     timeout_s: float
+    readers_give_way: bool = False
 
 
 OBJECT_CONCURRENCY = BucketConcurrency(readers=40, writers=12, timeout_s=120)
 """Limits for objects of up to 128 MiB. They leave spare threads for repeated requests while other connections hang."""
+
+BROKER_CONCURRENCY = replace(OBJECT_CONCURRENCY, readers_give_way=True)
+"""COST: a dozen GETs that end together would otherwise leave the event loop a thirteenth of its CPU while they copy."""
 
 COMMAND_CONCURRENCY = BucketConcurrency(readers=64, writers=64, timeout_s=OBJECT_CONCURRENCY.timeout_s)
 """Limits for commands. A backup or a restore of small objects needs many writes at once."""
@@ -90,8 +95,8 @@ class ReaderThreads:
     reserve gives each other object one GET at a time (`bucket_client.bulkhead`).
     """
 
-    def __init__(self, name: str, size: int) -> None:
-        self._pool = ThreadPoolExecutor(max_workers=size + _RESERVE, thread_name_prefix=name)
+    def __init__(self, name: str, size: int, *, gives_way: bool = False) -> None:
+        self._pool = ThreadPoolExecutor(size + _RESERVE, name, lower_thread_priority if gives_way else None)
         self._lane = Bulkhead(size, reserve=_RESERVE, again_s=_AGAIN_S)
 
     async def read(self, key: str, work: Callable[[], T]) -> T:

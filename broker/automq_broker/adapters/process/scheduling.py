@@ -1,10 +1,11 @@
-"""Asks Linux for short time slices, so that the threads that acknowledge Produce requests wake sooner on a busy CPU.
+"""Asks Linux to prefer the threads that acknowledge Produce requests, with short time slices and with priorities.
 
 Since Linux 6.12, a thread with a shorter slice preempts a running thread. Otherwise each wake-up on the ack path may
 wait up to 4 ms for the next tick. The thread's CPU share stays the same, and no privilege is needed. Older kernels
 ignore the request, and sandboxes may reject it. Source: sched_setattr(2).
 """
 
+import contextlib
 import ctypes
 import os
 import platform
@@ -22,6 +23,16 @@ _ATTRIBUTES: Final = struct.Struct("IIQiIQQQ")
 """size, policy, flags, nice, priority, runtime, deadline, period"""
 
 _RESET_ON_FORK: Final = 1
+
+_BACKGROUND_NICENESS: Final = 10
+"""Such a thread still gets a tenth of a CPU that the event loop wants all the time."""
+
+
+def lower_thread_priority() -> None:
+    """Lower the priority of the calling thread for good. Only Linux has a priority for each thread."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):  # a sandbox may refuse it
+            os.nice(_BACKGROUND_NICENESS)
 
 
 def request_short_slices() -> None:

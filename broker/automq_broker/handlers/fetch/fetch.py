@@ -83,7 +83,7 @@ This limits the reads of one fetch, because other consumers' GETs queue behind t
 _READS_ENOUGH = 256
 """A fetch in parts starts no reads for further parts once it has this many. Reads that share a GET all end together."""
 
-_PLANNED_PART = 64
+_PLANNED_PART = 16
 """The partitions in one part of a fetch from the bucket. Each costs several times as much as one in the tail cache."""
 
 _PARTITION, _READ = attrgetter("partition"), attrgetter("read")
