@@ -49,7 +49,7 @@ def pin_broker(pid: int) -> None:
 
 
 def give_way(pid: int) -> None:
-    """Let the other clients go before this process, which for users runs on another machine than they do."""
+    """Let the clients go before this server, which for users runs on another machine than they do."""
     with suppress(FileNotFoundError):  # Linux divides a CPU among sessions first, if it was built to
         if os.getsid(pid) != os.getsid(0):
             Path(f"/proc/{pid}/autogroup").write_text("19")

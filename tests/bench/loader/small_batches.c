@@ -24,7 +24,7 @@
 #include <sys/socket.h>
 
 static long partitions = 100, producers = 4, batches_per_request = 25, records_per_batch = 1, value_bytes = 1024;
-static long rate, request_limit, reader_count, backlog, period_ms, wait_ms = 500;
+static long rate, request_limit, reader_count, backlog, read_rate, period_ms, wait_ms = 500;
 static long warm_ms, window_ms = 5000, drain_ms = 2000, broker_pid, tls_port, schema_id;
 
 static const struct {
@@ -42,6 +42,7 @@ static const struct {
     {"requests", &request_limit, 0, "requests per producer; the window ends when they are acknowledged; 0 is no limit"},
     {"readers", &reader_count, 0, "readers; each reads all partitions"},
     {"backlog", &backlog, 0, "readers start this many records before the end of each partition"},
+    {"read.rate", &read_rate, 0, "records per second of each reader; 0 is as fast as they arrive"},
     {"period.ms", &period_ms, 0, "a reader fetches at most this often"},
     {"wait.ms", &wait_ms, 0, "longest wait of a fetch"},
     {"warm.ms", &warm_ms, 0, "duration of the warm-up"},
@@ -608,7 +609,9 @@ static void *run_reader(void *argument) {
     }
     pthread_barrier_wait(&all_connected);
 
-    for (int64_t due_ns = now_ns() + period_ms * MS * r->number / reader_count;;) {
+    int64_t started_ns = now_ns();
+    for (int64_t due_ns = started_ns + period_ms * MS * r->number / reader_count;;) {
+        if (read_rate) sleep_until(started_ns + r->records * SECOND / read_rate);
         if (period_ms) sleep_until(due_ns);
         due_ns = now_ns() + period_ms * MS;
         send_fetch(r);

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from pathlib import Path
 
-from bench import machine, pinning, programs, stored_topic
+from bench import machine, programs, stored_topic
 from bench.comparison import (
     Figures,
     Rounds,
@@ -27,6 +27,7 @@ from bench.comparison import (
     figure_row,
     interleave,
     progress,
+    raw_load,
     repeat,
     scaled_ms,
     worst_row,
@@ -65,6 +66,15 @@ def _java(
         "client.bootstrap.servers": topic.lane.server.bootstrap, "client.isolation.level": isolation,
     }  # fmt: skip
     return bench.java_clients("CatchUp").run(options)
+
+
+def _raw(_: Bench, topic: StoredTopic, window_ms: int, *, megabytes_per_s: int) -> Figures:
+    """Fetch as a Java consumer does, but without its CPU time, which would delay the other clients on their CPU."""
+    window = raw_load(
+        topic.lane, topic.name, partitions=topic.partitions, producers=0, readers=1, backlog=1 << 40,
+        read_rate=megabytes_per_s * 1_000_000 // VALUE_BYTES, window_ms=window_ms, drain_ms=0,
+    )["window"]  # fmt: skip
+    return {"bytes": window["read"] * VALUE_BYTES, "seconds": window["seconds"]}
 
 
 def _librdkafka(_: Bench, topic: StoredTopic, window_ms: int) -> Figures:
@@ -106,7 +116,7 @@ CASES = {
         title="one consumer at 20 MB/s", read=partial(_java, skip_percent=60, megabytes_per_s=20), speed=None, gets=None
     ),
     "librdkafka": _Case(title="librdkafka", read=_librdkafka),
-    "other_clients": _Case(title="one consumer at 100 MB/s", read=partial(_java, megabytes_per_s=100)),
+    "other_clients": _Case(title="one consumer at 100 MB/s", read=partial(_raw, megabytes_per_s=100)),
     # This changes the backlog, so it follows the other cases that use it.
     "live": _Case(title="one consumer while 20 MB/s arrive", arriving_mb_per_s=20, is_beside_kafka=True),
     "compacted_objects": _Case(
@@ -251,20 +261,22 @@ def _other_clients_rows(bench: Bench, case: _Case, topic: StoredTopic) -> list[R
         alone = applications.measure(bench, topic.lane, _OTHER_CLIENTS)
         topic.empty_caches()
         reads: list[Future[Figures]] = []
+
+        def read() -> Figures:
+            before = topic.loop_waits()
+            result = case.read(bench, topic, scaled_ms(bench, applications.WINDOW_S))
+            waits = {f"waits_{key}": value - before[key] for key, value in topic.loop_waits().items()}
+            return {"mb_per_s": result["bytes"] / result["seconds"] / 1e6, **waits}
+
         with ThreadPoolExecutor(1) as pool:
-            read = partial(case.read, bench, topic, scaled_ms(bench, applications.WINDOW_S))
             beside = applications.measure(
                 bench, topic.lane, _OTHER_CLIENTS, at_window_start=lambda: reads.append(pool.submit(read))
             )
-        result = reads[0].result()
-        figures = {"mb_per_s": result["bytes"] / result["seconds"] / 1e6, **topic.loop_waits()}
-        figures |= {key: beside[key] for key in ("broker_cores", "client_cores")}
+        figures = {**reads[0].result(), "broker_cores": beside["broker_cores"], "client_cores": beside["client_cores"]}
         for key in ("ack_p99", "delivery_p99"):
             figures |= {key: beside[key], f"{key}_alone": alone[key]}
         return figures
 
-    warm_consumers(bench, topic)
-    pinning.give_way(bench.java_clients("CatchUp").pid)
     warm = applications.warm(bench, [topic.lane], _OTHER_CLIENTS)
     with machine.awake():
         rounds = repeat(bench, measure)

@@ -139,6 +139,7 @@ def _measure(
             p99_ms = _probe_until_merged(first, _ROUND_S_MAX if settings is phases[-1] else _PLAN_GAP_S_MAX)
             counts = zip(totals, started, _counters(first), strict=True)
             totals = _Counters(*(total + end - start for total, start, end in counts))
+            progress(f"sampled waits of ready requests: {first.loop_waits()}")
             progress(f"{totals.sent / 1e9:.2f} GB sent, {first.metric('automq_metadata_ranges'):.0f} ranges")
         return _Result(
             produced_bytes=produced_bytes,

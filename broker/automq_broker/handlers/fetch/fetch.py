@@ -83,8 +83,11 @@ This limits the reads of one fetch, because other consumers' GETs queue behind t
 _READS_ENOUGH = 256
 """A fetch in parts starts no reads for further parts once it has this many. Reads that share a GET all end together."""
 
-_PLANNED_PART = 16
-"""The partitions in one part of a fetch from the bucket. Each costs several times as much as one in the tail cache."""
+_PLANNED_PART, _PLANNED_PART_BYTES = 64, 2 << 20
+"""The limits for one part of a fetch from the bucket. A partition costs several times as much as one in the tail cache.
+
+COST: only the reads of one part can share a GET that was not planned, so small ranges need large parts.
+"""
 
 _PARTITION, _READ = attrgetter("partition"), attrgetter("read")
 
@@ -339,17 +342,23 @@ async def _without_left_out(
 
     Returns the other rows in new parts, and the sum of the client's limits for the filled ones.
     """
-    entries, unfilled = [], 0
+    kept: _Parts = []
+    unfilled = part_bytes = 0
     for place, part in enumerate(parts):
         if place:
             await next_part(context)
         for entry in part:
             partition = entry.partition
-            if partition is not None and planned.get(partition.stream_id) == 0 and leave_out(entry, partition):
+            size = None if partition is None else planned.get(partition.stream_id)
+            if partition is not None and size == 0 and leave_out(entry, partition):
                 unfilled += max(0, entry.requested.partition_max_bytes)
-            else:
-                entries.append(entry)
-    return [entries[first : first + _PLANNED_PART] for first in range(0, len(entries), _PLANNED_PART)], unfilled
+                continue
+            if not kept or len(kept[-1]) == _PLANNED_PART or part_bytes >= _PLANNED_PART_BYTES:
+                kept.append([])
+                part_bytes = 0
+            kept[-1].append(entry)
+            part_bytes += size or 0
+    return kept, unfilled
 
 
 def _ranges_to_read(
