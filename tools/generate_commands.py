@@ -9,6 +9,7 @@ sys.path[:0] = [str(ROOT / "broker"), str(ROOT / "operator")]
 
 import click  # noqa: E402
 from automq_broker.cli import commands  # noqa: E402
+from automq_broker.contract.lazy_command import loaded  # noqa: E402
 from automq_operator.cli import main as operator  # noqa: E402
 from automq_operator.commands import commands as operators_commands  # noqa: E402
 
@@ -87,10 +88,10 @@ def main() -> int:
 
 
 def _leaves() -> Iterator[tuple[str, click.Command]]:
-    for command in sorted([*commands(), *operators_commands()], key=lambda each: each.name or ""):
+    for command in sorted(map(loaded, [*commands(), *operators_commands()]), key=lambda each: each.name or ""):
         if isinstance(command, click.Group):
             for name in sorted(command.commands):
-                yield f"automq {command.name} {name}", command.commands[name]
+                yield f"automq {command.name} {name}", loaded(command.commands[name])
         else:
             yield f"automq {command.name}", command
     for name in sorted(operator.commands):

@@ -1,21 +1,19 @@
 """The `automq` command: finds subcommands and turns every outcome into an exit code and at most one error line.
 
-A subcommand is the attribute `command` of a module in automq_broker.commands. It is imported only when it is run or
-listed. Other distributions add subcommands through entry points in the group "automq.commands", which are functions
-that return click commands.
+A subcommand is imported only when it is run. Other distributions add subcommands through entry points in the group
+"automq.commands", which are functions that return click commands.
 """
 
 import contextlib
 import errno
-import importlib.util
+import gc
 import logging
 import os
-import pkgutil
 import sys
 import threading
 import traceback
 from collections.abc import Sequence
-from importlib.metadata import entry_points
+from functools import cache
 
 import click
 
@@ -23,6 +21,7 @@ from automq_broker import commands as own
 from automq_broker.adapters.process.nonblocking_output import install_nonblocking_output, wait_for_last_errors
 from automq_broker.commands.common.kafka_client import NEVER_DESTROYED
 from automq_broker.commands.common.suggestions import similar_command, usage_hint
+from automq_broker.contract.lazy_command import LazyCommand
 from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import AutomqError, Bug
 
@@ -36,15 +35,15 @@ _SERVING = ("serve", "up", "relay")
 
 
 class Commands(click.Group):
-    """A click group that loads subcommands lazily: the broker's own first, then those of other installed distributions."""
+    """A click group that looks for the commands of other distributions only if its own commands do not suffice."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return all subcommand names, sorted."""
-        return sorted({*(command.name or "" for command in commands()), *_others()})
+        return sorted({*self.commands, *_others()})
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import and return a subcommand, or return None if it does not exist."""
-        return _own_command(cmd_name.replace("-", "_")) or _others().get(cmd_name)
+        """Return a subcommand, or None if it does not exist."""
+        return self.commands.get(cmd_name) or _others().get(cmd_name)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the subcommands with whole summaries, which click would cut off at the terminal's width."""
@@ -56,9 +55,7 @@ class Commands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve a subcommand and suggest a similar name on failure, which click cannot do for commands that are not
-        loaded.
-        """
+        """Resolve a subcommand. On failure, suggest a similar name, also for the names of Kafka's scripts."""
         is_unknown = not ctx.resilient_parsing and self.get_command(ctx, args[0]) is None
         if is_unknown and (meant := similar_command(args[0], self.list_commands(ctx))):
             ctx.fail(f"No such command {args[0]!r}. Did you mean {meant!r}?")
@@ -74,23 +71,16 @@ class Commands(click.Group):
 
 def commands() -> list[click.Command]:
     """Return the broker's own subcommands. pyproject.toml names this function as an entry point."""
-    found = (_own_command(module.name) for module in pkgutil.iter_modules(own.__path__))
-    return [command for command in found if command is not None]
+    return [
+        LazyCommand(name, f"{own.__name__}.{name.replace('-', '_')}:command", summary)
+        for name, summary in own.SUMMARIES.items()
+    ]
 
 
-def _own_command(module_name: str) -> click.Command | None:
-    """Return a module's `command`, named after the module. Return None if there is no such module or it has no command."""
-    path = f"{own.__name__}.{module_name}"
-    if not module_name.isidentifier() or importlib.util.find_spec(path) is None:
-        return None
-    command = getattr(importlib.import_module(path), "command", None)
-    if not isinstance(command, click.Command):
-        return None
-    command.name = module_name.replace("_", "-")
-    return command
-
-
+@cache
 def _others() -> dict[str, click.Command]:
+    from importlib.metadata import entry_points  # noqa: PLC0415 - commands start fast
+
     found: dict[str, click.Command] = {}
     for point in entry_points(group=ENTRY_POINTS):
         if point.module != __name__:
@@ -100,6 +90,7 @@ def _others() -> dict[str, click.Command]:
 
 @click.command(
     cls=Commands,
+    commands=commands(),
     context_settings={"help_option_names": ["-h", "--help"]},
     epilog="""\b
 Examples:
@@ -192,4 +183,5 @@ def leave(code: int) -> None:
             wait_for_last_errors()
     if "obstore" in sys.modules or NEVER_DESTROYED or threading.active_count() > 1:
         os._exit(code)
+    gc.freeze()  # COST: the shutdown would search all modules for garbage several times
     sys.exit(code)

@@ -13,12 +13,15 @@ from typing import Any, Final, NamedTuple, ParamSpec, Protocol, TypeVar, cast
 from urllib.parse import urlencode
 
 from automq_broker.contract import admin, metrics, readiness
+from automq_broker.contract.admin.values import build_models
 from automq_broker.contract.durability import Durability
 from prometheus_client.parser import text_string_to_metric_families
 from pydantic import ValidationError
 
 from automq_operator import names
 from automq_operator.world import Broker, Status
+
+build_models()
 
 A = TypeVar("A", bound=admin.Answer)
 P = ParamSpec("P")

@@ -398,7 +398,7 @@ def test_the_other_brokers_of_automq_up_are_asked_while_the_first_is_frozen(
         first = f"localhost:{port}"
         monkeypatch.setattr("automq_broker.commands.common.kafka_client.DEFAULT_BOOTSTRAP", first)
         local = LocalCluster(admin=(), bootstrap=f"127.0.0.1:{port},{bootstrap}", token_file="")
-        (data / CLUSTER_FILE).write_text(local.model_dump_json())
+        (data / CLUSTER_FILE).write_text(local.to_json())
         assert local_bootstrap(first, data) == first, "it has ended, so its ports may be another cluster's"
         fcntl.flock(lock, fcntl.LOCK_EX)
         assert local_bootstrap("localhost:1", data) == "localhost:1", "that is no broker of this cluster"

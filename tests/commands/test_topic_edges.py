@@ -4,9 +4,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from automq_broker.commands import topic
 from automq_broker.commands.common import partitions
 from automq_broker.commands.common.kafka_client import Cluster
+from automq_broker.commands.topic import describe
 from automq_broker.kernel.errors import Refused
 
 
@@ -23,13 +23,13 @@ def described(monkeypatch: pytest.MonkeyPatch, leaders_later: dict[int, int]) ->
         rows = {number: SimpleNamespace(leader=leader, replicas=[leader]) for number, leader in next(looks).items()}
         return SimpleNamespace(partitions=rows)
 
-    monkeypatch.setattr(topic, "metadata_of", metadata_of)
+    monkeypatch.setattr(describe, "metadata_of", metadata_of)
     monkeypatch.setattr(partitions, "metadata_of", metadata_of)
-    monkeypatch.setattr(topic, "_removed", lambda *_: None)
-    monkeypatch.setattr(topic, "durability_of", lambda *_: None)
-    monkeypatch.setattr(topic, "offsets_at", offsets_at)
-    monkeypatch.setattr(topic, "_configs", lambda *_: {})
-    rows = topic._described(Cluster("", {}), None, "t")["partitions"]
+    monkeypatch.setattr(describe, "_removed", lambda *_: None)
+    monkeypatch.setattr(describe, "durability_of", lambda *_: None)
+    monkeypatch.setattr(describe, "offsets_at", offsets_at)
+    monkeypatch.setattr(describe, "configs_of", lambda *_: {})
+    rows = describe._described(Cluster("", {}), None, "t")["partitions"]
     return [(each["leader"], each["end_offset"]) for each in rows]
 
 

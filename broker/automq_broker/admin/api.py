@@ -41,6 +41,7 @@ from automq_broker.contract.admin.failover_readiness import FailoverReadinessReq
 from automq_broker.contract.admin.restore import ReleaseClusterHoldsRequest
 from automq_broker.contract.admin.topic_policies import TopicPoliciesRequest
 from automq_broker.contract.admin.trash import PurgeRequest, ReleaseHoldRequest, RestoreRequest
+from automq_broker.contract.admin.values import build_models
 from automq_broker.contract.local import LINK_TOKEN_FILE
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.decision_log import DecisionLog
@@ -57,6 +58,8 @@ from automq_broker.link.control.service import LinkControl
 from automq_broker.ports import BucketDenied, BucketUnavailable, Clock, Metadata
 from automq_broker.security.oauth import OwnTokenCheck
 from automq_broker.wire.codes import ErrorCode
+
+build_models()
 
 T = TypeVar("T")
 

@@ -15,6 +15,7 @@ It imports no other broker package.
 - `zones`: the syntax of the zone hint in `client.id` and of the map from CIDR ranges to zones.
 - `durability_report`: a topic's durability in DescribeConfigs, and the sentences that describe it.
 - `terminal`: escaping of users' text for terminals, and quoting for the shell commands that messages suggest.
+- `lazy_command`: a subcommand of `automq` that is listed without being imported.
 - `http_hosts` and `private_files`: the Host headers that a port without a login accepts, and the modes of new data.
 - `mounts`, `stop_signals` and `text`: file system, signal and text-encoding rules that broker and operator share.
 """

@@ -1,9 +1,8 @@
 """The files that `automq up` writes to its data directory, from which other commands find the local cluster."""
 
+import json
 from pathlib import Path
-from typing import Final
-
-from pydantic import BaseModel, ConfigDict
+from typing import Final, NamedTuple
 
 CLUSTER_FILE: Final = "cluster.json"
 UP_LOCK_FILE: Final = "up/up.lock"
@@ -25,13 +24,12 @@ def properties_file(data: Path, node_id: int) -> Path:
     return broker_directory(data, node_id) / "server.properties"
 
 
-class LocalCluster(BaseModel):
+class LocalCluster(NamedTuple):
     """The JSON file from which commands learn the addresses of the local brokers that `automq up` runs.
 
-    CLUSTER_FILE names the file. Any of the brokers may be down.
+    CLUSTER_FILE names the file. Any of the brokers may be down. COST: this is not a pydantic model, because every
+    command without --bootstrap-server looks for the file, and importing pydantic would take half of its time.
     """
-
-    model_config = ConfigDict(frozen=True, extra="ignore")
 
     admin: tuple[str, ...]
     """URLs of the brokers' admin APIs."""
@@ -41,3 +39,15 @@ class LocalCluster(BaseModel):
 
     token_file: str
     """Path of the file with the admin token."""
+
+    def to_json(self) -> str:
+        """Return the content of the file."""
+        return json.dumps(self._asdict(), indent=2)
+
+    @classmethod
+    def from_json(cls, content: bytes) -> "LocalCluster":
+        """Parse the file, and ignore unknown fields. Raises ValueError."""
+        match json.loads(content):
+            case {"admin": list(admin), "bootstrap": str(bootstrap), "token_file": str(token_file)}:
+                return cls(tuple(map(str, admin)), bootstrap, token_file)
+        raise ValueError("it needs the list admin, and the strings bootstrap and token_file")

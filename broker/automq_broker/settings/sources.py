@@ -5,12 +5,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from automq_broker.adapters.properties_file import read_properties
 from automq_broker.contract.config_rows import ConfigSource
 from automq_broker.contract.environment import ENVIRONMENT_PREFIX, variable_name
 from automq_broker.contract.tables import VARIABLE_PREFIX as TABLES_PREFIX
-from automq_broker.contract.text import read_text
 from automq_broker.kernel.errors import Refused
-from automq_broker.kernel.properties import check_pem_is_whole, parse_properties
 from automq_broker.settings.names import Names
 
 CONFIG_FILE_VARIABLE = "AUTOMQ_CONFIG"
@@ -31,14 +30,7 @@ class ConfiguredValue:
 
 def from_properties(path: Path) -> list[ConfiguredValue]:
     """Return the values of a properties file in file order. Raises Refused if it cannot be read."""
-    try:
-        properties = parse_properties(read_text(path, or_latin1=True))
-        for each in properties:
-            check_pem_is_whole(each)
-    except OSError as error:
-        raise Refused(f"cannot read the configuration file {path}: {error.strerror}") from error
-    except Refused as error:
-        raise Refused(f"{path}: {error}") from error
+    properties = read_properties(path)
     return [ConfiguredValue(key=each.key, value=each.value, origin=f"{path}:{each.line}") for each in properties]
 
 

@@ -38,7 +38,7 @@ _OFFLINE = ("automq_broker.offline.bucket", "automq_broker.adapters.bucket.uri",
 _IMPORTED_LATE = {
     "serve": ("automq_broker.assembly.run", "automq_broker.admin.server", "uvloop"),
     "relay": ("automq_broker.assembly.relay", "uvloop"),
-    "topic": _CLIENT,
+    "topic": (*_CLIENT, "automq_broker.commands.topic.describe", "automq_broker.commands.topic.delete"),
     "produce": _CLIENT,
     "consume": _CLIENT,
     "group": _CLIENT,

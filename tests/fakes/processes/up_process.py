@@ -65,7 +65,7 @@ class UpProcess:
     @property
     def local(self) -> LocalCluster:
         """What commands find in the data directory."""
-        return LocalCluster.model_validate_json((self.data / CLUSTER_FILE).read_bytes())
+        return LocalCluster.from_json((self.data / CLUSTER_FILE).read_bytes())
 
     @property
     def bootstrap(self) -> str:

@@ -91,7 +91,7 @@ def shell(world: MetaWorld, bucket: MemoryStore, tmp_path: Path, capsys: pytest.
     with serving(world, token_file=token, bucket=bucket) as url:
         dead = "http://127.0.0.1:1"
         local = LocalCluster(admin=(dead, url), bootstrap="127.0.0.1:9092", token_file=str(token))
-        (tmp_path / CLUSTER_FILE).write_text(local.model_dump_json())
+        (tmp_path / CLUSTER_FILE).write_text(local.to_json())
         yield Shell(tmp_path, capsys)
 
 
@@ -442,7 +442,7 @@ def test_a_port_that_hangs_up_on_http_may_be_kafkas(tmp_path: Path, capsys: pyte
 
 def test_a_frozen_broker_gets_no_request_while_another_responds(shell: Shell) -> None:
     """It would cost a whole timeout, and carry out a change when it wakes."""
-    local = LocalCluster.model_validate_json((shell.data / CLUSTER_FILE).read_bytes())
+    local = LocalCluster.from_json((shell.data / CLUSTER_FILE).read_bytes())
     with socket.create_server(("127.0.0.1", 0)) as frozen:
         urls = ("--admin", f"http://127.0.0.1:{frozen.getsockname()[1]}", "--admin", local.admin[-1])
         assert shell.cluster("status", *urls, "--token-file", local.token_file).code == OK
@@ -453,7 +453,7 @@ def test_a_frozen_broker_gets_no_request_while_another_responds(shell: Shell) ->
 
 def test_a_crash_looping_broker_gets_no_request_while_another_serves(shell: Shell) -> None:
     """One without its WAL starts again and again, and the command that helps it must reach the others."""
-    local = LocalCluster.model_validate_json((shell.data / CLUSTER_FILE).read_bytes())
+    local = LocalCluster.from_json((shell.data / CLUSTER_FILE).read_bytes())
     with serving(None, node_id=2) as starting:
         urls = ("--admin", starting, "--admin", local.admin[-1])
         assert shell.cluster("status", *urls, "--token-file", local.token_file).code == OK

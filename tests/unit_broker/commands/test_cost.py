@@ -136,7 +136,7 @@ def test_a_directorys_token_goes_only_to_the_addresses_that_it_names(tmp_path, c
     token.write_text("t" * 40)
     with serving(world, token_file=token) as named, serving(world, token_file=token) as other:
         local = LocalCluster(admin=(named,), bootstrap="", token_file=str(token))
-        (tmp_path / CLUSTER_FILE).write_text(local.model_dump_json())
+        (tmp_path / CLUSTER_FILE).write_text(local.to_json())
         assert cost(named) == cost(named.replace("127.0.0.1", "localhost") + "/") == OK
         assert cost(other) == REFUSED
         assert f"token is only for {named}" in capsys.readouterr().err

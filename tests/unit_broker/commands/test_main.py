@@ -13,6 +13,7 @@ from pathlib import Path
 import click
 import pytest
 from automq_broker import cli
+from automq_broker.contract.lazy_command import loaded
 from automq_broker.kernel.errors import Bug, Corrupt, Refused
 from automq_operator.cli import main as operator
 
@@ -124,7 +125,7 @@ def every_command(name: str, command: click.Command) -> Iterator[tuple[str, clic
         for each in command.list_commands(click.Context(command)):
             below = command.get_command(click.Context(command), each)
             assert below is not None
-            yield from every_command(f"{name} {each}", below)
+            yield from every_command(f"{name} {each}", loaded(below))
 
 
 COMMANDS = dict([*every_command("automq", cli.automq), *every_command("automq-operator", operator)])
@@ -275,7 +276,7 @@ def test_help_shows_whole_summaries(
 
 
 def test_the_summaries_of_all_subcommands_fit_80_columns() -> None:
-    groups = [each for each in (*cli.commands(), operator) if isinstance(each, click.Group)]
+    groups = [each for each in (*map(loaded, cli.commands()), operator) if isinstance(each, click.Group)]
     for group in groups:
         listed = click.Context(group, terminal_width=78).get_help().partition("Commands:")[2].partition("Examples:")[0]
         assert listed

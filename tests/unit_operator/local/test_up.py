@@ -1,20 +1,18 @@
 """What `automq up` checks and prints before the first broker starts."""
 
 import asyncio
-import importlib
 import socket
 from pathlib import Path
 
 import pytest
 from automq_broker.settings import load_settings
 from automq_broker.settings.sources import variable_name
+from automq_operator.commands import up
 from automq_operator.platforms.local.known_clusters import KnownClusters
 from automq_operator.platforms.local.layout import Layout, RunsElsewhereError
 from click.testing import CliRunner, Result
 from fakes.platforms import macos_with_listener, mount
 from fakes.processes.child_process import free_port_range
-
-up = importlib.import_module("automq_operator.commands.up")  # the package has the command under this name
 
 
 def test_client_settings_are_printed_if_port_9092_is_taken(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

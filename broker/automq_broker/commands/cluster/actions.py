@@ -4,10 +4,8 @@ import time
 
 import click
 
-from automq_broker.commands.cluster.erase import erase
 from automq_broker.commands.cluster.options import DEGRADED, client_options, show, table
-from automq_broker.commands.cluster.release_holds import release_holds
-from automq_broker.commands.cluster.wal_loss import accept_wal_loss, broker_with_id
+from automq_broker.commands.cluster.wal_loss import broker_with_id
 from automq_broker.commands.common.admin_client import AdminClient
 from automq_broker.commands.common.output import confirm, console, echo, size_text
 from automq_broker.contract import admin
@@ -231,8 +229,3 @@ def finish_upgrade(client: AdminClient, as_json: bool, yes: bool) -> None:
     request = admin.FeaturesRequest(levels=cluster.features_available)
     answer = client.send_request(admin.FEATURES, admin.Features, request)
     show(answer, as_json, f"Raised {raised}. Now on: {gained}." if raised else "All feature levels are already raised.")
-
-
-CHANGES = (
-    drain, rebalance, fence, forget, announce_stop, accept_wal_loss, sweep_orphans, erase, release_holds, finish_upgrade
-)  # fmt: skip

@@ -1,17 +1,18 @@
 """Connection options and output helpers shared by the `automq cluster` subcommands."""
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
-from rich.table import Table
-from rich.text import Text
 
 from automq_broker.commands.common.admin_client import connect
 from automq_broker.commands.common.admin_options import with_admin_client
-from automq_broker.commands.common.output import console, printable_json
+from automq_broker.commands.common.output import console, echo, printable_json
 from automq_broker.contract import admin
 from automq_broker.contract.terminal import printable
+
+if TYPE_CHECKING:
+    from rich.table import Table
 
 DEGRADED = 3
 """Exit code if a broker is missing, a WAL is being recovered, a partition is moving, or a deletion was held back."""
@@ -27,13 +28,18 @@ def show(answer: admin.Answer, as_json: bool, *lines: Any) -> None:
     if as_json:
         click.echo(printable_json(answer.model_dump_json(indent=2)))
         return
-    shown = console()
     for line in lines:
-        shown.print(printable(line) if isinstance(line, str) else line)
+        if isinstance(line, str):
+            echo(line)
+        else:
+            console().print(line)
 
 
-def table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> Table:
+def table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> "Table":
     """Return a borderless table with the given columns and rows."""
+    from rich.table import Table  # noqa: PLC0415 - commands start fast
+    from rich.text import Text  # noqa: PLC0415
+
     made = Table(box=None, pad_edge=False, header_style="bold")
     for column in columns:
         made.add_column(column, overflow="fold")

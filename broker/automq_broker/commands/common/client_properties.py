@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from automq_broker.adapters.properties_file import read_properties
 from automq_broker.contract.schema_registry import (
     CLIENT_CREDENTIALS_SOURCE,
     CLIENT_PREFIX,
@@ -21,8 +22,6 @@ from automq_broker.kafka_client.java_properties import (
 )
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.spelling import nearest, with_suggestions
-from automq_broker.settings import from_properties
-from automq_broker.settings.kafka_variables import jaas_file
 from automq_broker.tls_formats.cipher_suites import openssl_ciphers
 
 _JAVA_ONLY_KEYS: Final = """\
@@ -110,7 +109,7 @@ def read_registry_properties(path: Path) -> dict[str, str]:
 
 
 def _read(path: Path) -> dict[str, str]:
-    return {each.key: trimmed(each.key, each.value) for each in from_properties(path)}
+    return {each.key: trimmed(each.key, each.value) for each in read_properties(path)}
 
 
 def _is_for_registry(key: str) -> bool:
@@ -163,8 +162,11 @@ def _translate_login(given: dict[str, str], *, is_needed: bool) -> None:
         name: re.sub(r'\\(["\\])', r"\1", double) or single or bare
         for name, double, single, bare in _JAAS.findall(line)
     }
-    if is_needed and not line and "sasl.username" not in given and (file := jaas_file(os.environ)):
-        options = next((each.options for each in file.modules("KafkaClient")), {})
+    if is_needed and not line and "sasl.username" not in given:
+        from automq_broker.settings.kafka_variables import jaas_file  # noqa: PLC0415 - slow to import
+
+        if file := jaas_file(os.environ):
+            options = next((each.options for each in file.modules("KafkaClient")), {})
     if options.get("tokenauth", "").lower() == "true":
         raise Refused("automq cannot log in with a delegation token (tokenauth=true); Kafka's own tools can")
     given.update({f"sasl.{name}": options[name] for name in ("username", "password") if name in options})

@@ -3,8 +3,6 @@
 import fcntl
 from pathlib import Path
 
-from pydantic import ValidationError
-
 from automq_broker.contract.local import CLUSTER_FILE, UP_LOCK_FILE, LocalCluster
 from automq_broker.kernel.errors import Refused
 
@@ -13,10 +11,10 @@ def local_cluster(data: Path) -> LocalCluster | None:
     """Return the cluster file that `automq up` wrote in `data`, or None if it never ran there. Raises Refused."""
     path = data / CLUSTER_FILE
     try:
-        return LocalCluster.model_validate_json(path.read_bytes())
+        return LocalCluster.from_json(path.read_bytes())
     except FileNotFoundError:
         return None
-    except (OSError, ValidationError) as error:
+    except (OSError, ValueError) as error:
         raise Refused(f"{path} is not a valid `automq up` cluster file: {error}") from error
 
 

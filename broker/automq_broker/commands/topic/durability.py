@@ -1,10 +1,11 @@
-"""Finds out a topic's durability for `automq topic`, through the Kafka protocol."""
+"""Finds out and prints a topic's durability for `automq topic`, through the Kafka protocol."""
 
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
 from automq_broker.commands.common.kafka_client import Cluster
+from automq_broker.commands.common.output import echo
 from automq_broker.contract import durability_report
 from automq_broker.contract.admin import TopicDurability
 from automq_broker.contract.durability import WAL_SETTING, Durability
@@ -56,3 +57,14 @@ def _of_broker(cluster: Cluster, admin: Any, node_id: int) -> Durability | None:
         return None
     is_declared = declared is not None and declared.value == Durability.REGIONAL
     return Durability.REGIONAL if is_declared or _IN_BUCKET.fullmatch(setting.value or "") else Durability.ZONAL
+
+
+def show_durability(name: str, durability: TopicDurability | None, replication_factor: int = 1) -> None:
+    """Print a topic's durability and copies, and warn if they are less than its replication factor suggests."""
+    if durability is None:
+        return
+    echo(f"Durability: {durability.effective}; {durability_report.meaning(durability)}")
+    if copies := durability_report.copies_text(durability):
+        echo(f"Copies: {copies}")
+    if warning := durability_report.warning_for(replication_factor, durability):
+        echo(f"warning: topic {name}: {warning}", err=True)

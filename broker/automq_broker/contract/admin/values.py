@@ -51,13 +51,13 @@ class Answer(BaseModel):
     Unknown fields are ignored, so older clients can read a newer broker's responses.
     """
 
-    model_config = ConfigDict(frozen=True, extra="ignore")
+    model_config = ConfigDict(frozen=True, extra="ignore", defer_build=True)
 
 
 class Question(BaseModel):
     """Base class of admin API requests. Unknown fields are rejected, because ignoring one could cause the wrong action."""
 
-    model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
+    model_config = ConfigDict(frozen=True, extra="forbid", strict=True, defer_build=True)
 
 
 class Problem(Answer):
@@ -75,3 +75,17 @@ class Problem(Answer):
         description="A fixed word that narrows the status down, or empty: LinkTokenNeeded, NameTaken, "
         "NotInTrash, ReadOnly, TooManyPoints, UnknownBroker, UnknownLink or UnknownPoint.",
     )
+
+
+def build_models() -> None:
+    """Build the validators of all requests and responses now, and those of later subclasses when they are defined.
+
+    Otherwise each is built at its first use, which suits a command that makes one or two calls. A server calls this,
+    because a build blocks its event loop for milliseconds and is not thread-safe.
+    """
+    models: list[type[BaseModel]] = [Answer, Question]
+    while models:
+        model = models.pop()
+        model.model_config["defer_build"] = False
+        model.model_rebuild(raise_errors=False)
+        models += model.__subclasses__()

@@ -271,7 +271,7 @@ def lay_out(
         bootstrap=layout.bootstrap,
         token_file=str(layout.token_file),
     )
-    write_whole(data / CLUSTER_FILE, local.model_dump_json(indent=2) + "\n")
+    write_whole(data / CLUSTER_FILE, local.to_json() + "\n")
     return layout
 
 
