@@ -1,4 +1,4 @@
-"""Tests of `automq produce` when Ctrl-C arrives around an acknowledgement, and when its input pauses."""
+"""Tests of `automq produce` when Ctrl-C arrives while records are queued or in flight, and when its input pauses."""
 
 import json
 import os
@@ -20,14 +20,20 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 
-_AT_THE_FIRST_REPORT = """
+_AMONG_THE_LINES = """
 import signal, sys
 from automq_broker import cli
 
+steps = 0
+
 def trace(frame, event, argument):
-    if frame.f_code.co_name == "delivered":
-        sys.settrace(None)
-        signal.raise_signal(signal.SIGINT)
+    global steps
+    if frame.f_code.co_name == "_queue":
+        steps += 1
+        if steps == 1000:
+            sys.settrace(None)
+            signal.raise_signal(signal.SIGINT)
+        return trace
 
 signal.signal(signal.SIGINT, signal.default_int_handler)
 sys.settrace(trace)
@@ -53,7 +59,7 @@ sys.exit(cli.run(sys.argv[2:]))
 
 def test_the_summary_counts_every_record_that_is_in_the_topic(tmp_path: Path) -> None:
     broker = started(tmp_path)
-    command = [sys.executable, "-c", _AT_THE_FIRST_REPORT, "produce", "t", "--partition", "0"]
+    command = [sys.executable, "-c", _AMONG_THE_LINES, "produce", "t", "--partition", "0"]
     command += ["--bootstrap-server", broker.bootstrap]
     try:
         ended = subprocess.run(command, input="x\n" * 200_000, capture_output=True, text=True, timeout=40, check=False)
