@@ -36,6 +36,7 @@ from bench.rows import (
     baseline,
     catch_up,
     cluster_links,
+    command_line,
     compaction,
     copies,
     copy_failover,
@@ -143,6 +144,7 @@ CLUSTER_ROWS: dict[str, Measure] = {
     "restore_point": points.restore_point,
     "undelete": undelete.undelete,
     "schema_registry": schema_registry.schema_registry,
+    "command_line": command_line.command_line,
     "large_cluster": large_cluster.large_cluster,
 }
 """Rows of several brokers: no peer has anything like them, so none is started."""
