@@ -4,6 +4,9 @@ The broker's commands use it, and so can the entry points in the group "automq.c
 """
 
 import gc
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from pkgutil import resolve_name
 from typing import Any
 
@@ -22,13 +25,9 @@ class LazyCommand(click.Command):
 
     def load(self) -> click.Command:
         """Import and return the command."""
-        was_enabled = gc.isenabled()
-        gc.disable()  # COST: an import creates many objects and almost no garbage
-        try:
+        is_imported = self._path.partition(":")[0] in sys.modules
+        with nullcontext() if is_imported else _without_collections():
             command: click.Command = resolve_name(self._path)
-        finally:
-            if was_enabled:
-                gc.enable()
         command.name = self.name
         return command
 
@@ -42,3 +41,18 @@ class LazyCommand(click.Command):
 def loaded(command: click.Command) -> click.Command:
     """Return the command itself, or the one that it stands for."""
     return command.load() if isinstance(command, LazyCommand) else command
+
+
+@contextmanager
+def _without_collections() -> Iterator[None]:
+    """Keep the garbage collector from searching the objects that an import creates, almost none of which are garbage."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if not gc.get_freeze_count():  # objects that the program has frozen stay frozen
+            gc.freeze()
+            gc.unfreeze()  # into the oldest generation
+        if was_enabled:
+            gc.enable()

@@ -1,5 +1,6 @@
 """Commands import only what they use, and the lists of commands that are not imported yet are right."""
 
+import ast
 import importlib
 import pkgutil
 import subprocess
@@ -10,6 +11,7 @@ from pathlib import Path
 import click
 import pytest
 from automq_broker import cli, commands
+from automq_broker.contract import admin
 from automq_broker.contract.lazy_command import loaded
 from automq_operator.commands import commands as operators_commands
 
@@ -35,6 +37,19 @@ def test_client_commands_import_neither_models_nor_settings(words: str, tmp_path
     imported = _output(f"{words} --command-config client.properties", tmp_path)
     assert imported & _SLOW <= {"confluent_kafka", "asyncio"}
     assert "confluent_kafka.admin" in imported
+
+
+def test_cluster_status_imports_only_its_own_models(tmp_path: Path) -> None:
+    imported = _output("cluster status --admin no-url", tmp_path)
+    assert "automq_broker.contract.admin.views" in imported
+    assert not imported & {"automq_broker.contract.admin.calls", "rich"}
+
+
+def test_the_admin_contract_exports_the_objects_that_type_checkers_see() -> None:
+    for node in ast.walk(ast.parse(Path(admin.__file__).read_text())):
+        if isinstance(node, ast.ImportFrom) and node.module and node.module.startswith(admin.__name__):
+            for each in node.names:
+                assert getattr(admin, each.name) is getattr(importlib.import_module(node.module), each.name)
 
 
 @pytest.mark.parametrize(

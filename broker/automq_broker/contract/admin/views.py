@@ -6,6 +6,7 @@ from uuid import UUID
 
 from pydantic import Field
 
+from automq_broker.contract.admin.call import get
 from automq_broker.contract.admin.restore import RestoredFrom
 from automq_broker.contract.admin.values import PAGE_ROWS_MAX, Answer
 from automq_broker.contract.durability import Durability, WalKind
@@ -322,3 +323,17 @@ class Decisions(Answer):
     """
 
     decisions: tuple[Decision, ...]
+
+
+CLUSTER = get("cluster", Cluster, "Get a summary of the cluster.")
+BROKERS = get("brokers", Brokers, "List brokers with their status, epoch, volume and partition counts.")
+PARTITIONS = get(
+    "partitions",
+    Partitions,
+    "List partitions with their owners and offsets, one page at a time.",
+    after={"type": "string", "pattern": "^([a-zA-Z0-9._-]{1,249}/[0-9]{1,9})?$"},
+    limit={"type": "integer", "minimum": 1, "maximum": PAGE_ROWS_MAX},
+)
+MOVES = get("moves", Moves, "List partitions that are not yet open on their assigned broker.")
+RECOVERIES = get("recoveries", Recoveries, "List dead brokers whose WAL is being recovered.")
+DECISIONS = get("decisions", Decisions, "List this broker's recent decisions and their reasons.")
