@@ -62,6 +62,7 @@ def test_the_summary_counts_every_record_that_is_in_the_topic(tmp_path: Path) ->
     command = [sys.executable, "-c", _AMONG_THE_LINES, "produce", "t", "--partition", "0"]
     command += ["--bootstrap-server", broker.bootstrap]
     try:
+        assert automq("topic", "create", "t", "--bootstrap-server", broker.bootstrap).code == 0
         ended = subprocess.run(command, input="x\n" * 200_000, capture_output=True, text=True, timeout=40, check=False)
         stored = len(consume(broker, "t"))
     finally:

@@ -16,6 +16,12 @@ from automq_broker.contract.terminal import printable
 Format = Callable[[Sequence[Any]], bytes]
 """Returns one line for each of one or more records."""
 
+
+@lru_cache(maxsize=64)
+def _time_cell(timestamp_ms: int) -> bytes:
+    return time_text(timestamp_ms).encode()
+
+
 _CELLS: Final[dict[str, Callable[[Sequence[Any]], Iterable[bytes]]]] = {
     "partition": lambda records: [b"%d" % each.partition() for each in records],
     "offset": lambda records: [b"%d" % each.offset() for each in records],
@@ -64,11 +70,6 @@ def _json_field(name: str, data: bytes | None) -> str:
         return f'"{name}": {encode_basestring(data.decode())}'
     except UnicodeDecodeError:
         return f'"{name}_base64": "{base64.b64encode(data).decode()}"'
-
-
-@lru_cache(maxsize=64)
-def _time_cell(timestamp_ms: int) -> bytes:
-    return time_text(timestamp_ms).encode()
 
 
 def _headers_cell(headers: Iterable[tuple[str, bytes | None]]) -> bytes:

@@ -20,6 +20,7 @@ from automq_broker.commands.common.output import echo
 from automq_broker.kernel.errors import Refused
 
 _ANY_PARTITION = -1
+_WARM_UP_S = 1.0
 
 
 class _CtrlC:
@@ -82,14 +83,12 @@ class Sender:
             "murmur2_random"  # Java's choice; librdkafka's own hash would split a key over two partitions
         )
         reports = {"delivery.report.only.error": True, "on_delivery": self._not_delivered}
-        cluster.admin()  # explains a failed connection
+        admin = cluster.admin()
         with translating_errors(cluster):
+            self.creation_notice = _creation_notice(topic, admin.list_topics(timeout=TIMEOUT_S).topics)
             self._producer = producer(cluster.config(**more) | reports)
-            # COST: with these requests, the producer is connected and knows the topic before its first record.
-            # Otherwise it often waits for one of librdkafka's timers, which takes up to a second.
-            self.creation_notice = _creation_notice(topic, self._producer.list_topics(timeout=TIMEOUT_S).topics)
-            if self.creation_notice is None:
-                self._producer.list_topics(topic, TIMEOUT_S)
+        if self.creation_notice is None:
+            _warm_up(self._producer, topic)
         self._cluster = cluster
         self._topic = topic
         self._partition = _ANY_PARTITION if partition is None else partition
@@ -208,6 +207,16 @@ class Sender:
         self.bytes -= size
         self.failed += 1
         self.failure = self.failure or self._explain(error, message.key(), size)
+
+
+def _warm_up(producer: Any, topic: str) -> None:
+    """Connect before the first record, which would otherwise often wait up to a second for one of librdkafka's timers.
+
+    The first request goes to a bootstrap server, and the second to the broker that then assigns the producer id.
+    """
+    with suppress(library().KafkaException):  # records wait for a broker that is down
+        for _ in range(2):
+            producer.list_topics(topic, _WARM_UP_S)
 
 
 def _creation_notice(topic: str, existing: Collection[str]) -> str | None:
