@@ -24,8 +24,8 @@ _ATTRIBUTES: Final = struct.Struct("IIQiIQQQ")
 
 _RESET_ON_FORK: Final = 1
 
-_BACKGROUND_NICENESS: Final = 10
-"""Such a thread still gets a tenth of a CPU that the event loop wants all the time."""
+_BACKGROUND_NICENESS: Final = 15
+"""Such a thread still gets a thirtieth of a CPU that the event loop wants all the time."""
 
 
 def lower_thread_priority() -> None:

@@ -37,7 +37,7 @@ _AWAITED_GET_BYTES_MAX: Final = 2 << 20
 _GETS_IN_CACHE: Final = 16
 """A GET is at most this fraction of the block cache, because a consumer needs several in flight."""
 
-_BYTES_PER_SLICE: Final = 1 << 20
+_BYTES_PER_SLICE: Final = 512 << 10
 _BLOCK_COST_BYTES: Final = 8192
 """Verifying and copying blocks runs in slices of that many bytes, in which each block counts as this many more."""
 

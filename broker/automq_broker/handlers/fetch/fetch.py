@@ -83,7 +83,7 @@ This limits the reads of one fetch, because other consumers' GETs queue behind t
 _READS_ENOUGH = 256
 """A fetch in parts starts no reads for further parts once it has this many. Reads that share a GET all end together."""
 
-_PLANNED_PART, _PLANNED_PART_BYTES = 64, 2 << 20
+_PLANNED_PART, _PLANNED_PART_BYTES = 64, 1 << 20
 """The limits for one part of a fetch from the bucket. A partition costs several times as much as one in the tail cache.
 
 COST: only the reads of one part can share a GET that was not planned, so small ranges need large parts.

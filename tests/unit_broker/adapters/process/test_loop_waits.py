@@ -37,7 +37,7 @@ def test_a_wait_is_counted_for_its_cause(delay, cause):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a priority for each thread")
-@pytest.mark.parametrize(("gives_way", "added"), [(True, 10), (False, 0)])
+@pytest.mark.parametrize(("gives_way", "added"), [(True, 15), (False, 0)])
 def test_only_the_readers_lose_priority(gives_way, added):
     own, threads = os.nice(0), ReaderThreads("get", 1, gives_way=gives_way)
     assert asyncio.run(threads.read("key", lambda: os.nice(0))) == min(19, own + added)
