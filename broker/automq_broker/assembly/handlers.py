@@ -105,7 +105,10 @@ def join_coordinators(coordinators: GroupCoordinators, running: RunningEngine) -
         created = frozenset(record.name for record in of_kind(records, TopicAdded))
         is_any_gone = bool(of_kind(records, TopicRemoved, TopicTrashed, TopicRestored))
         if created or is_any_gone:
-            coordinators.topics_changed(created, is_any_gone=is_any_gone)
+            purged = (
+                None if of_kind(records, TopicRestored) else [each.topic_id for each in of_kind(records, TopicRemoved)]
+            )
+            coordinators.topics_changed(created, is_any_gone=is_any_gone, purged=purged)
 
     metadata.subscribe(applied, lambda _: coordinators.topics_changed(frozenset(), is_any_gone=True))
     running.engine.open_partitions.on_opened(coordinators.opened)

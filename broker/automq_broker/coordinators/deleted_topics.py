@@ -6,10 +6,11 @@ ORDER: a group is cleaned before its next request at the latest. No request ther
 and no tombstone erases a commit for a new topic of the same name.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Final
+from uuid import UUID
 
 from automq_broker.concurrency.time_slicer import run_slice, run_sliced
 from automq_broker.coordinators.runtime import StartTask
@@ -18,6 +19,7 @@ from automq_broker.groups.coordinator import Coordinator
 from automq_broker.kernel.steps import Steps
 
 _GROUP_COST: Final = 15
+_NAME_COST: Final = 1
 _TOPIC_COST: Final = 8
 _DELETED_TOPIC_COST: Final = 60
 _MOVE_STEP_COST: Final = 50
@@ -31,6 +33,8 @@ class _Backlog:
     """The first deletion since each group was last cleaned."""
     created: dict[str, int] = field(default_factory=dict)
     """The last creation of each topic since this backlog began."""
+    restored: int = 0
+    """The last change that may have restored a topic, which can misplace the offsets under a name that still exists."""
 
 
 class DeletedTopicCleaner:
@@ -43,9 +47,14 @@ class DeletedTopicCleaner:
         self._changes = 0
 
     def topics_changed(
-        self, shards: Iterable[Shard[Coordinator]], created: frozenset[str], *, is_any_gone: bool
+        self,
+        shards: Iterable[Shard[Coordinator]],
+        created: frozenset[str],
+        *,
+        is_any_gone: bool,
+        purged: Collection[UUID] | None = None,
     ) -> None:
-        """Apply a metadata change to active shards. Their offsets in the `created` topics belong to older topics."""
+        """Apply a metadata change to active shards. See `GroupCoordinators.topics_changed`."""
         self._changes += 1
         is_running, creations = bool(self._backlogs), dict.fromkeys(created, self._changes)
         for shard in shards:
@@ -53,6 +62,8 @@ class DeletedTopicCleaner:
                 backlog = self._backlogs.setdefault(shard, _Backlog())
                 group_ids = chain(shard.machine.groups, shard.machine.saved.group_ids())
                 backlog.groups = dict.fromkeys(group_ids, self._changes) | backlog.groups
+                backlog.restored = self._changes if purged is None else backlog.restored
+                shard.machine.saved.trash_changed(purged)
             if shard in self._backlogs:
                 self._backlogs[shard].created |= creations
         if not is_running and not run_slice(steps := self._clean_all()).is_done:
@@ -65,6 +76,8 @@ class DeletedTopicCleaner:
             return 0
         named = shard.machine.topic_names(group_id)
         gone = frozenset(name for name in named if backlog.created.get(name, 0) >= since or not self._is_topic(name))
+        if not gone and backlog.restored < since and not shard.machine.saved.may_be_released(group_id):
+            return _GROUP_COST + _NAME_COST * len(named)
         if deleted := gone and gone - shard.machine.saved.recoverable(group_id, gone):
             shard.feed(shard.machine.on_topics_deleted, group_id, deleted)
         shard.feed(shard.machine.on_trash_changed, group_id, deleted, shard.handle.open_epoch)

@@ -47,6 +47,9 @@ class CommittedOffsets:
     def __len__(self) -> int:
         return sum(map(len, self._topics.values()))
 
+    def __bool__(self) -> bool:
+        return bool(self._topics)
+
     def apply(self, record: OffsetRecord) -> None:
         """Apply an offset record or tombstone, from a live commit or a load."""
         if self._pending:
@@ -135,8 +138,14 @@ class CommittedOffsets:
 
     def snapshot(self, topics: frozenset[str] | None = None) -> dict[str, dict[int, CommittedOffset]]:
         """Return a copy of the offsets in `topics`, or of all offsets in the order of their first commit."""
-        names = self._topics if topics is None else filter(self._topics.__contains__, topics)
+        names: Iterable[str] = self._topics
+        if topics is not None:
+            names = topics.intersection(names) if len(self._topics) < len(topics) else self._topics.keys() & set(topics)
         return {name: self._topics[name].copy() for name in names}
+
+    def has_topic(self, topic: str) -> bool:
+        """Whether a topic has a committed or a pending offset."""
+        return topic in self._topics or any(name == topic for pending in self._pending.values() for name, _ in pending)
 
     def topic_names(self) -> set[str]:
         """Topics with a committed or a pending offset."""

@@ -10,10 +10,11 @@ Running members still have their positions in the topic that had the name before
 group before the offsets return, so they cannot overwrite them.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
-from itertools import chain
+from itertools import chain, islice
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -35,6 +36,9 @@ _TOPIC_COST, _OFFSET_COST = 10, 60
 _APPEND_CHARACTERS: Final = 25_000
 """The size of one append. It keeps an append below `max.message.bytes`, and its work within one loop iteration."""
 _RECORD_CHARACTERS: Final = 150
+_PURGES_MAX: Final = 2000
+"""The number of purges that are remembered. A group that is further behind checks all its saved topics."""
+_NEVER: Final = -1
 
 OpenEpoch = Callable[[int], int | None]
 """Returns the epoch of a producer's open transaction in this partition, or None if it is ending or not known yet."""
@@ -53,6 +57,8 @@ class _Move:
     waiting: list[Continuation] = field(default_factory=list)
     fenced: set[str] = field(default_factory=set)
     """The restored topics whose consumers have been removed from the group."""
+    planned: int = 0
+    """The number of keys in the last append."""
 
 
 @dataclass(slots=True)
@@ -63,6 +69,11 @@ class _Saved:
     offsets: CommittedOffsets
     writes: PendingWrites = field(default_factory=PendingWrites)
     move: _Move | None = None
+    unchecked: set[str] = field(default_factory=set)
+    """The topic ids to look up. Every other one was the id of a trashed topic after change `checked_at`."""
+    checked_at: int = _NEVER
+    lookups: int = 0
+    """The number of topic ids that the last check looked up."""
 
 
 class _Plan(NamedTuple):
@@ -79,6 +90,23 @@ class SavedOffsets:
         self._groups = groups
         self._trash = trash
         self._saved: dict[str, _Saved] = {}
+        self._changes = 0
+        """Counts the purged topics, and the other changes that may have taken topics out of the trash."""
+        self._purged: deque[str] = deque(maxlen=_PURGES_MAX)
+        """The topic ids of the latest changes, as far back as these were purges."""
+
+    def trash_changed(self, purged: Collection[UUID] | None) -> None:
+        """Take note that these topics were purged, or with None that any topic may have left the trash."""
+        if purged is None:
+            self._changes += 1
+            self._purged.clear()
+        elif self._saved:
+            self._changes += len(purged)
+            self._purged.extend(map(str, purged))
+
+    def may_be_released(self, group_id: str) -> bool:
+        """Whether a topic in which a group has saved offsets may have left the trash."""
+        return group_id in self._saved and bool(self._unchecked(self._saved[group_id]))
 
     def group_ids(self) -> Iterable[str]:
         """Return the ids of the groups that have saved offsets."""
@@ -89,14 +117,14 @@ class SavedOffsets:
         if (saved := self._saved.get(group_id)) is None:
             return 0
         group = self._groups.get(group_id)
-        moving = 0 if saved.move is None else len(saved.offsets) + (0 if group is None else len(group.offsets))
-        return _TOPIC_COST * len(saved.offsets.topic_names()) + _OFFSET_COST * min(
-            moving, _APPEND_CHARACTERS // _RECORD_CHARACTERS
-        )
+        moving = 0 if saved.move is None else saved.move.planned + (0 if group is None else len(group.offsets))
+        return _TOPIC_COST * saved.lookups + _OFFSET_COST * min(moving, _APPEND_CHARACTERS // _RECORD_CHARACTERS)
 
     def of(self, group_id: str) -> CommittedOffsets:
         """Return a group's saved offsets, to load records into them."""
-        return self._entry(group_id).offsets
+        saved = self._entry(group_id)
+        saved.checked_at = _NEVER
+        return saved.offsets
 
     def settle(self, group_id: str, producer_id: int, *, is_commit: bool) -> None:
         """Commit or discard a producer's pending offsets."""
@@ -159,6 +187,7 @@ class SavedOffsets:
             return
         leaving = self._plan(self._leaving(group)) if group is not None else _Plan([], [])
         plan = leaving if leaving.tombstones else self._plan(self._returning(saved, group, context.now.wall_ms))
+        move.planned = len(plan.tombstones)
         if not plan.tombstones:
             saved.move = None
             self._drop_if_empty(saved)
@@ -204,7 +233,9 @@ class SavedOffsets:
                     offsets_of(record).apply(record)
                 else:
                     offsets_of(record).pend(producer[0], record)
-                if record.value is not None and not isinstance(record, SavedOffsetRecord):
+                if isinstance(record, SavedOffsetRecord):
+                    saved.unchecked.add(record.topic)
+                elif record.value is not None:
                     offsets_of(record).restored |= {record.topic}
             self._continue(saved, context, fault)
 
@@ -276,9 +307,23 @@ class SavedOffsets:
     def _released(self, saved: _Saved) -> Iterator[tuple[str, TopicLocation | None]]:
         """Yield the saved topic ids that are no longer in the trash, each with its restored topic or None."""
         assert self._trash is not None
-        for key in sorted(saved.offsets.topic_names()):
-            if (found := self._trash.find(UUID(key))) is None or found.name is not None:
+        saved.lookups = 0
+        for key in sorted(self._unchecked(saved)):
+            saved.lookups += 1
+            found = self._trash.find(topic_id := UUID(key))
+            if found == (topic_id, None) or not saved.offsets.has_topic(key):
+                saved.unchecked.discard(key)
+            elif found is None or found.name is not None:  # a former id stays unchecked, because no purge names it
                 yield key, found
+
+    def _unchecked(self, saved: _Saved) -> set[str]:
+        """Bring a group's unchecked topic ids up to date, and return them."""
+        if (behind := self._changes - saved.checked_at) > len(self._purged):
+            saved.unchecked = saved.offsets.topic_names()
+        else:
+            saved.unchecked.update(filter(saved.offsets.has_topic, islice(reversed(self._purged), behind)))
+        saved.checked_at = self._changes
+        return saved.unchecked
 
     def _misplaced_names(self, group: AnyGroup, coming: Iterable[OffsetRecord]) -> Iterator[str]:
         """Yield the names under which a group has offsets that cannot stay, possibly more than once.

@@ -4,9 +4,11 @@ import asyncio
 import logging
 import random
 from typing import Any
+from unittest import mock
 from uuid import UUID
 
 import pytest
+from automq_broker.coordinators.topic_metadata import TrashView
 from automq_broker.engine.partition import Partition
 from automq_broker.groups.consumer.messages import ConsumerHeartbeat
 from automq_broker.groups.messages import HeartbeatRequest, SyncRequest
@@ -331,3 +333,26 @@ async def test_random_changes_with_a_failing_coordinator_keep_each_topics_offset
             for _ in range(rng.randrange(12)):
                 await asyncio.sleep(0)
         await check()
+
+
+@story
+async def test_a_deletion_and_a_purge_look_up_no_other_topic() -> None:
+    async with running() as broker:
+        others = {f"other{number}": await broker.create(f"other{number}") for number in range(6)}
+        for name in (*others, "t"):
+            await broker.commit(5, name)
+        for name in list(others)[:3]:
+            await broker.delete(name)
+        assert len(await broker.offsets()) == 4
+        with mock.patch.object(TrashView, "find", autospec=True, side_effect=TrashView.find) as find:
+            await broker.delete()
+            await broker.offsets()
+            assert {call.args[1] for call in find.call_args_list}.isdisjoint(list(others.values())[:3])
+            await broker.create("unread")
+            find.reset_mock()
+            await broker.delete("unread")
+            await broker.offsets()
+            find.assert_not_called()
+            await broker.purge()
+            assert len(await broker.stored_keys()) == len(others)
+            assert {call.args[1] for call in find.call_args_list}.isdisjoint(list(others.values())[:3])
