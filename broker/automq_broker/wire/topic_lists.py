@@ -1,4 +1,4 @@
-"""Decodes arrays of a topic name with partition indexes in one loop, at half the cost of the generic codec.
+"""Decodes arrays of a topic name with partition indexes in one loop, at a fraction of the cost of the generic codec.
 
 Many APIs have such an array, and a lag exporter sends one with all partitions of the cluster for every group.
 
@@ -12,10 +12,11 @@ and it has no tagged field. One `Struct` then decodes all of it.
 """
 
 from collections.abc import Callable
-from functools import lru_cache
+from functools import partial
 from struct import Struct
-from typing import Final
+from typing import Any, Final
 
+from automq_broker.kernel.native import Layout
 from automq_broker.wire.primitives import Cursor, Reader
 from automq_broker.wire.schema import Array, Message
 
@@ -26,8 +27,12 @@ _SHORT: Final = 127
 _INDEX_BYTES: Final = 4
 _NO_TAGGED_FIELDS: Final = 0
 _UNKNOWN: Final = -1
-_read_int16: Final = Struct(">h").unpack_from
-_read_int32: Final = Struct(">i").unpack_from
+_INT16: Final = Layout(">h")
+_INT32: Final = Layout(">i")
+
+_UNPACKERS_MAX: Final = 2048
+_unpackers: Final[dict[int, Callable[[memoryview, int], tuple[Any, ...]]]] = {}
+"""For each shape of a simple item, a function that unpacks its name and its indexes."""
 
 
 def topic_list_reader(item_class: type[Message], is_flexible: bool, read_generic: Reader) -> ReadMany | None:
@@ -38,38 +43,55 @@ def topic_list_reader(item_class: type[Message], is_flexible: bool, read_generic
     fields = item_class.SCHEMA.fields
     if [field.type for field in fields] != ["string", Array("int32")]:
         return None
-    name_field, indexes_field, new = fields[0].name, fields[1].name, item_class.__new__
-
-    def read_many(cursor: Cursor, items: int) -> list[Message]:
-        view, found = cursor.view, []
-        for _ in range(items):
-            start = cursor.position
-            if is_flexible:
-                name_bytes = view[start] - 1
-                count_at = start + 1 + name_bytes
-                count = view[count_at] - 1 if 0 <= name_bytes < _SHORT else _UNKNOWN
-                is_simple = 0 <= count < _SHORT and view[count_at + 1 + _INDEX_BYTES * count] == _NO_TAGGED_FIELDS
-            else:
-                (name_bytes,) = _read_int16(view, start)
-                count_at = start + 2 + name_bytes
-                count = _read_int32(view, count_at)[0] if name_bytes >= 0 else _UNKNOWN
-                is_simple = 0 <= count < _SHORT
-            if not is_simple or count > cursor.items_left:  # the generic reader refuses too many items
-                found.append(read_generic(cursor))
-                continue
-            layout, item = _layout(name_bytes, count, is_flexible), new(item_class)
-            name, *indexes = layout.unpack_from(view, start)
-            setattr(item, name_field, name.decode("utf-8", "replace"))
-            setattr(item, indexes_field, indexes)
-            found.append(item)
-            cursor.position = start + layout.size
-            cursor.items_left -= count
-        return found
-
-    return read_many
+    return partial(_read_many, item_class, fields[0].name, fields[1].name, is_flexible, read_generic)
 
 
-@lru_cache(maxsize=2048)
-def _layout(name_bytes: int, count: int, is_flexible: bool) -> Struct:
-    """Return the format of a simple item, which unpacks the name and the indexes and skips the other fields."""
-    return Struct(f">x{name_bytes}sx{count}ix" if is_flexible else f">2x{name_bytes}s4x{count}i")
+def _read_many(
+    item_class: Any,
+    name_field: str,
+    indexes_field: str,
+    is_flexible: bool,
+    read_generic: Reader,
+    cursor: Cursor,
+    items: int,
+) -> list[Message]:
+    view, start, items_left, new = cursor.view, cursor.position, cursor.items_left, item_class.__new__
+    found: list[Message] = []
+    for _ in range(items):
+        if is_flexible:
+            name_bytes = view[start] - 1
+            count_at = start + 1 + name_bytes
+            count = view[count_at] - 1 if 0 <= name_bytes < _SHORT else _UNKNOWN
+            end = count_at + 2 + _INDEX_BYTES * count
+            is_simple = 0 <= count < _SHORT and view[end - 1] == _NO_TAGGED_FIELDS
+        else:
+            (name_bytes,) = _INT16.read1(view, start)
+            count_at, count = start + 2 + name_bytes, _UNKNOWN
+            if name_bytes >= 0:
+                (count,) = _INT32.read1(view, count_at)
+            end = count_at + 4 + _INDEX_BYTES * count
+            is_simple = 0 <= count < _SHORT
+        if not is_simple or count > items_left:  # the generic reader refuses too many items
+            cursor.position, cursor.items_left = start, items_left
+            found.append(read_generic(cursor))
+            start, items_left = cursor.position, cursor.items_left
+            continue
+        indexes = list(_unpacker(name_bytes, count, is_flexible)(view, start))
+        name, item = indexes.pop(0), new(item_class)
+        setattr(item, name_field, name.decode("utf-8", "replace"))
+        setattr(item, indexes_field, indexes)
+        found.append(item)
+        start, items_left = end, items_left - count
+    cursor.position, cursor.items_left = start, items_left
+    return found
+
+
+def _unpacker(name_bytes: int, count: int, is_flexible: bool) -> Callable[[memoryview, int], tuple[Any, ...]]:
+    shape = 2 * (name_bytes * _SHORT + count) + is_flexible
+    unpack = _unpackers.get(shape)
+    if unpack is None:
+        if len(_unpackers) >= _UNPACKERS_MAX:
+            _unpackers.clear()
+        fields = f">x{name_bytes}sx{count}ix" if is_flexible else f">2x{name_bytes}s4x{count}i"
+        unpack = _unpackers[shape] = Struct(fields).unpack_from
+    return unpack

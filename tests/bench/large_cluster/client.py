@@ -1,9 +1,11 @@
 """Fills a cluster with topics and groups, and builds and sends the requests that ask about all of them."""
 
 import asyncio
+import random
 import time
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from itertools import cycle
 from typing import Any, TypeVar
 
 from automq_broker.metadata.rows import ResourceType
@@ -178,17 +180,25 @@ class Client:
         )
 
     def exporter_offsets(self) -> Requests:
-        """kafka_exporter's OffsetFetch for each group, which names every partition of the cluster."""
+        """kafka_exporter's OffsetFetch for each group, which names every partition of the cluster.
+
+        It takes topics and partitions from Go maps, so their order changes from request to request.
+        """
+        rng = random.Random(1)
 
         def body(group: str, topics: list[Any]) -> bytes:
             return request("OffsetFetch", 4, group_id=group, topics=topics).pieces[0][4:]
 
-        # The array of topics ends the request, and takes four bytes if it is empty.
-        topics = [{"name": name, "partition_indexes": PARTITIONS} for name in self.topics]
-        shared = body("", topics)[len(body("", [])) - 4 :]
+        def shuffled() -> bytes:
+            """The array of topics ends the request, and takes four bytes if it is empty."""
+            names = rng.sample(self.topics, len(self.topics))
+            topics = [{"name": name, "partition_indexes": rng.sample(PARTITIONS, len(PARTITIONS))} for name in names]
+            return body("", topics)[len(body("", [])) - 4 :]
+
+        orders = cycle([shuffled() for _ in range(8)])
 
         def build(groups: list[str]) -> Request:
-            head = body(groups[0], [])[:-4]
+            head, shared = body(groups[0], [])[:-4], next(orders)
             return Request("OffsetFetch", 4, ((len(head) + len(shared)).to_bytes(4) + head, shared))
 
         return self._to_coordinators(build, 1)

@@ -89,10 +89,9 @@ def large_requests(bench: Bench) -> list[Row]:
             runner.run(client.grow_to(topics))
             runner.run(client.create_groups(groups))
         rounds, note = _compare(bench, runner, lanes, clients, Client.exporter_offsets)
-        title = f"kafka_exporter's OffsetFetch for {groups} groups and {topics} topics / Kafka"
-        # One event loop encodes a row for every partition and group, in slices that yield to producers and consumers.
-        demand = Demand(must=4, aim=2, is_least=False)
-        return [*rows, printed(ratio_row(title, "s", rounds, "seconds", demand, note))]
+        title = f"CPU for kafka_exporter's OffsetFetch of {groups} groups and {topics} topics / Kafka"
+        demand = Demand(must=1.5, aim=0.5, is_least=False)
+        return [*rows, printed(ratio_row(title, "ms", rounds, "cpu_ms", demand, note))]
 
 
 def _compare(

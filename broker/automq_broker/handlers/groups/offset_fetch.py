@@ -25,7 +25,7 @@ from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.groups.record_values import NO_TOPIC_ID
 from automq_broker.handlers.authorization import Operation, group_named, topic_named
 from automq_broker.handlers.groups.group_rows import GROUP_COST, respond_per_group
-from automq_broker.handlers.groups.offset_rows import TOPIC_IDS_FROM, OffsetRowEncoder
+from automq_broker.handlers.groups.offset_rows import TOPIC_IDS_FROM, OffsetRowEncoder, row_encoder
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.link.source import LINK_CLIENT_ID
@@ -50,7 +50,8 @@ _COORDINATOR_ERRORS = (
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
 )
 _TOPIC_COST = 3
-_TOPICS_PER_STEP = 32
+_TOPICS_PER_STEP = 64
+_ROW_BYTES_PER_COST = 200
 
 
 class _Refusal(messages.FetchAnswer):
@@ -127,7 +128,7 @@ def _group(
     requested: OffsetFetchRequestGroup, answer: messages.FetchAnswer, context: "RequestContext"
 ) -> Steps[OffsetFetchResponseGroup]:
     code = answer.error
-    encoder, rows = OffsetRowEncoder(context.api_version), EncodedRows()
+    encoder, rows = row_encoder(context.api_version), EncodedRows()
     if _is_repeated_in_partitions(code, context.api_version):
         for topic in requested.topics or ():
             partitions = yield from encoder.without_offsets(topic.partition_indexes, code)
@@ -159,26 +160,33 @@ def _named_topics(
     """Return the rows in request order, with those of unauthorized topics and unknown topic ids last."""
     is_by_id, unstable = context.api_version >= TOPIC_IDS_FROM, _unstable_by_topic(answer)
     is_super_user = context.services.authorizer.is_super_user(context.principal)
-    rows, error_rows = [], []
-    empty: dict[tuple[int, ...], bytes] = {}
-    for number, topic in enumerate(topics):
-        name, indexes = topic.name, tuple(topic.partition_indexes)
-        head = encoder.topic(name, topic.topic_id if is_by_id else NO_TOPIC_ID)
-        if is_by_id and not name:
-            error_rows.append(head + (yield from encoder.without_offsets(indexes, ErrorCode.UNKNOWN_TOPIC_ID)))
-        elif not (is_super_user or context.allows(Operation.DESCRIBE, topic_named(name))):
-            code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            error_rows.append(head + (yield from encoder.without_offsets(indexes, code)))
-        elif name in answer.offsets or name in unstable:
+    errors = {"": ErrorCode.UNKNOWN_TOPIC_ID} if is_by_id else {}
+    excepted = {*answer.offsets, *unstable, *errors}
+    rows: list[bytes] = []
+    error_rows = []
+    for first in range(0, len(topics), _TOPICS_PER_STEP):
+        some = topics[first : first + _TOPICS_PER_STEP]
+        for name in () if is_super_user else [topic.name for topic in some]:
+            if name not in errors and not context.allows(Operation.DESCRIBE, topic_named(name)):
+                errors[name] = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+                excepted.add(name)
+        usual = encoder.usual_rows(some, excepted)
+        yield sum(map(len, usual)) // _ROW_BYTES_PER_COST + (0 if is_super_user else _TOPIC_COST * len(some))
+        if all(usual):
+            rows += usual
+            continue
+        for topic, row in zip(some, usual, strict=True):
+            if row:
+                rows.append(row)
+                continue
+            name, indexes = topic.name, topic.partition_indexes
+            head = encoder.topic(name, topic.topic_id if is_by_id else NO_TOPIC_ID)
+            if name in errors:
+                error_rows.append(head + (yield from encoder.without_offsets(indexes, errors[name])))
+                continue
             topic_id = topic.topic_id if is_by_id else context.services.metadata.state.topic_ids.get(name, NO_TOPIC_ID)
             offsets = answer.offsets.get(name, {})
             rows.append(head + (yield from encoder.partitions(indexes, offsets, topic_id, unstable.get(name, ()))))
-        else:
-            if (partitions := empty.get(indexes)) is None:
-                partitions = empty[indexes] = yield from encoder.without_offsets(indexes, ErrorCode.NONE)
-            rows.append(head + partitions)
-        if not (number + 1) % _TOPICS_PER_STEP:
-            yield _TOPICS_PER_STEP * (1 if is_super_user else _TOPIC_COST)
     return error_rows if answer.error else rows + error_rows
 
 

@@ -4,8 +4,9 @@ COST: a lag exporter asks for every partition of the cluster, for each group, an
 """
 
 from collections.abc import Collection, Container, Mapping
+from functools import cache
 from struct import Struct
-from typing import Final
+from typing import Any, Final
 from uuid import UUID
 
 from automq_broker.groups.record_values import CommittedOffset
@@ -16,6 +17,9 @@ from automq_broker.wire.primitives import encoded_string, length_functions
 TOPIC_IDS_FROM: Final = 10
 _LEADER_EPOCH_FROM: Final = 5
 _FLEXIBLE_FROM: Final = 6
+
+_SHORT: Final = 256
+"""Smaller name lengths, partition counts and partition indexes are encoded in advance."""
 
 _PARTITION_COST: Final = 3
 _INDEX_AND_OFFSET: Final = Struct(">iq")
@@ -33,10 +37,39 @@ class OffsetRowEncoder:
         self._version = version
         self._is_flexible = version >= _FLEXIBLE_FROM
         self._no_tags = b"\0" if self._is_flexible else b""
+        self._name_lengths = [self._length("string", each) for each in range(_SHORT)]
+        self._counts = [self._length("array", each) for each in range(_SHORT)]
+        self._empty_partitions = [self._partition(each, _NOTHING, ErrorCode.NONE) for each in range(_SHORT)]
 
     def topic(self, name: str, topic_id: UUID) -> bytes:
         """Encode the field that identifies a topic."""
         return topic_id.bytes if self._version >= TOPIC_IDS_FROM else encoded_string(name, self._is_flexible)
+
+    def usual_rows(self, topics: list[Any], excepted: set[str]) -> list[bytes]:
+        """Encode the whole rows of requested topics that have neither offsets nor errors.
+
+        The row is empty for a topic in `excepted`, and for one with a long name, many partitions or a high index.
+        """
+        rows = []
+        for topic in topics:
+            name, indexes = topic.name, topic.partition_indexes
+            data = name.encode()
+            if name in excepted or len(data) >= _SHORT or len(indexes) >= _SHORT:
+                rows.append(b"")
+                continue
+            if self._version >= TOPIC_IDS_FROM:
+                parts = [topic.topic_id.bytes, self._counts[len(indexes)]]
+            else:
+                parts = [self._name_lengths[len(data)], data, self._counts[len(indexes)]]
+            for index in indexes:
+                if not 0 <= index < _SHORT:
+                    rows.append(b"")
+                    break
+                parts.append(self._empty_partitions[index])
+            else:
+                parts.append(self._no_tags)
+                rows.append(b"".join(parts))
+        return rows
 
     def partitions(
         self,
@@ -66,7 +99,16 @@ class OffsetRowEncoder:
         return _INDEX_AND_OFFSET.pack(index, value.offset) + epoch + metadata + _ERROR_CODE.pack(code) + self._no_tags
 
     def _array(self, rows: list[bytes]) -> bytes:
-        count = bytearray()
-        _, write_count = length_functions("array", self._is_flexible)
-        write_count(count, len(rows))
-        return b"".join((count, *rows, self._no_tags))
+        return b"".join((self._length("array", len(rows)), *rows, self._no_tags))
+
+    def _length(self, kind: str, length: int) -> bytes:
+        encoded = bytearray()
+        _, write = length_functions(kind, self._is_flexible)
+        write(encoded, length)
+        return bytes(encoded)
+
+
+@cache
+def row_encoder(version: int) -> OffsetRowEncoder:
+    """Return the encoder of a version."""
+    return OffsetRowEncoder(version)

@@ -30,3 +30,21 @@ def test_rows_match_the_schema_and_hide_offsets_of_a_deleted_topic(version, topi
     partitions = finish(encoder.partitions(indexes, {0: value, 1: value}, topic_id, {1}))
 
     assert encoder.topic(name, topic_id) + partitions == codec.encode(topic, version)
+
+
+@pytest.mark.parametrize("version", range(1, registry.find(9).max_version + 1))
+def test_usual_rows_match_the_schema_and_leave_out_the_other_topics(version):
+    usual = {"": [], "é" * 127: [2, 255, 2], "t": list(range(255))}
+    others = {"é" * 128: [0], "wide": list(range(256)), "low": [0, -1], "high": [256], "excepted": [0]}
+    topics = [
+        k09.OffsetFetchRequestTopics(name=name, topic_id=NEW, partition_indexes=indexes)
+        for name, indexes in (usual | others).items()
+    ]
+    partition = k09.OffsetFetchResponsePartition if version < 8 else k09.OffsetFetchResponsePartitions
+    expected = []
+    for name, indexes in usual.items():
+        topic = k09.OffsetFetchResponseTopic() if version < 8 else k09.OffsetFetchResponseTopics(topic_id=NEW)
+        topic.name, topic.partitions = name, [partition(partition_index=each, committed_offset=-1) for each in indexes]
+        expected.append(codec.encode(topic, version))
+
+    assert OffsetRowEncoder(version).usual_rows(topics, {"excepted"}) == expected + [b""] * len(others)
