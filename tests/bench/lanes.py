@@ -64,6 +64,8 @@ class Bench:
     idle_s: float = 600.0
     cases: tuple[str, ...] = ()
     """The cases of the row `catch_up`; all of them if empty."""
+    parts: tuple[str, ...] = ()
+    """The parts of the row `interfaces`; all of them if empty."""
     settings: Mapping[str, str] = field(default_factory=dict)
     """Settings of our broker in `catch_up` and the small-batch rows, unless a row sets them itself."""
     launcher: tuple[str, ...] = (sys.executable,)

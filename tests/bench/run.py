@@ -26,6 +26,7 @@ from fakes.processes.kafka_peer import missing_tools
 
 from bench import machine, pinning, programs
 from bench.comparison import form_of
+from bench.interfaces import entries, report, scaling
 from bench.lanes import Bench
 from bench.large_cluster.scenarios import SCENARIOS
 from bench.outcome import Measure, NotMeasured, Row, not_measured, render
@@ -118,6 +119,9 @@ ROWS: dict[str, Measure] = {
     "link_lag": cluster_links.link_lag,
     "link_other_topics": cluster_links.link_other_topics,
     "link_cutover": link_cutover.link_cutover,
+    "interfaces": report.interfaces,
+    "full_trash": scaling.full_trash,
+    "damaged_objects": scaling.damaged_objects,
 }
 
 CLUSTER_ROWS: dict[str, Measure] = {
@@ -233,6 +237,7 @@ def main() -> int:
     parser.add_argument("--directory", type=Path, help="where the data goes; the disk that is measured")
     parser.add_argument("--scenarios", nargs="+", choices=SCENARIOS, default=(), help="of large_cluster (default all)")
     parser.add_argument("--cases", nargs="+", choices=catch_up.CASES, default=(), help="of catch_up (default all)")
+    parser.add_argument("--parts", nargs="+", choices=entries.PARTS, default=(), help="of interfaces (default all)")
     parser.add_argument("--idle-seconds", type=float, default=600.0, help="large_cluster's idle period (default 600)")
     arguments = parser.parse_args()
     rows_wanted = arguments.rows or ",".join(
@@ -274,6 +279,7 @@ def main() -> int:
         scenarios=tuple(arguments.scenarios),
         idle_s=arguments.idle_seconds,
         cases=tuple(arguments.cases),
+        parts=tuple(arguments.parts),
         settings=dict(each.split("=", 1) for each in arguments.set),
     )
     steal = machine.Steal()

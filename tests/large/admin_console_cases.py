@@ -5,11 +5,7 @@ import json
 from automq_broker.admin.http import CONSOLE_PATH
 from large.cases import covers
 from large.large_broker import GROUPS, PARTITIONS, PASSWORD, TOPICS, USERS, until
-
-
-def console_calls(*names):
-    """Return the routes of these calls. A view of the cluster is named like "cluster overview"."""
-    return [f"POST {CONSOLE_PATH}api/{name}" for name in names]
+from large.routes import console_calls
 
 
 class Visitor:

@@ -5,9 +5,10 @@ import tempfile
 from pathlib import Path
 
 from automq_broker.contract import admin
-from large.admin_console_cases import Visitor, console_calls
+from large.admin_console_cases import Visitor
 from large.cases import covers
 from large.large_broker import TOPICS, LargeBroker, until
+from large.routes import console_calls
 
 _LINKED = [f"linked.{n}" for n in range(len(TOPICS) // 10)]
 _CHANGE_LINES_MAX = 1500 * len(_LINKED)

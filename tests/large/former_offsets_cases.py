@@ -1,9 +1,10 @@
 """The undo of the deletion of a group with offsets in all partitions, and the search for missed records."""
 
-from large.admin_console_cases import Visitor, console_calls
+from large.admin_console_cases import Visitor
 from large.cases import covers
 from large.group_cases import ALL_PARTITIONS, commit, with_offsets
 from large.large_broker import GROUPS, PARTITIONS, TOPICS
+from large.routes import console_calls
 
 
 @covers(*console_calls("undo-plan", "undo-reset", "deleted-groups", "missed-records"))

@@ -3,21 +3,12 @@
 import contextlib
 from importlib import import_module
 from pathlib import Path
-from typing import get_args
 
 import pytest
-from automq_broker.adapters.clock import SystemClock
-from automq_broker.admin.http import CONSOLE_PATH
-from automq_broker.assembly.admin_pages import AdminPages
-from automq_broker.console.app import SESSION_CALLS
-from automq_broker.console.calls import KAFKA_CALLS
-from automq_broker.console.values import View
-from automq_broker.controller.clock import ClusterClock
 from automq_broker.handlers import registry
-from automq_broker.settings import from_assignments, load_settings
-from large.admin_console_cases import console_calls
 from large.cases import CASES
 from large.large_broker import LargeBroker
+from large.routes import admin_routes
 
 for module in sorted(Path(__file__).parent.glob("*_cases.py")):
     import_module(f"large.{module.stem}")
@@ -31,11 +22,7 @@ def large(tmp_path_factory):
 
 def test_every_api_and_admin_route_has_a_case(tmp_path):
     apis = {registry.name(key) for key in registry.HANDLED}
-    settings = load_settings(flags=from_assignments([f"automq.data.dir={tmp_path}"]), environment={})
-    routes = {f"{method} {path}" for method, path in AdminPages(settings, ClusterClock(SystemClock())).routes()}
-    views = [f"cluster {view}" for view in get_args(View.model_fields["view"].annotation)]
-    routes |= {f"GET {CONSOLE_PATH}", *console_calls(*SESSION_CALLS, *KAFKA_CALLS, *views)}
-    assert sorted((apis | routes).difference(*CASES.values())) == []
+    assert sorted((apis | admin_routes(tmp_path)).difference(*CASES.values())) == []
 
 
 @pytest.mark.thorough

@@ -8,9 +8,10 @@ from uuid import uuid4
 from automq_broker.contract import admin
 from automq_broker.metadata.keyspaces import RESTORE_HOLDS
 from automq_broker.wire.records import Record, encode_batch
-from large.admin_console_cases import Visitor, console_calls
+from large.admin_console_cases import Visitor
 from large.cases import covers
 from large.large_broker import PARTITIONS, TOPICS, until
+from large.routes import console_calls
 from large.topics_cases import COMMIT_LINES, TIMEOUT_MS, engine_of, produce
 
 _TRASHED = 3 * admin.TOPICS_MAX

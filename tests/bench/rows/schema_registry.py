@@ -97,7 +97,7 @@ def _at_the_limit(bench: Bench) -> list[Row]:
     """Measure subjects whose versions all have the same fields, which is the worst case for finding an equal one."""
 
     def measure() -> Figures:
-        versions = ((kind, kind, n, _revision(kind, n)) for kind in _FORMATS for n in range(1, VERSIONS_MAX))
+        versions = ((kind, kind, n, revision(kind, n)) for kind in _FORMATS for n in range(1, VERSIONS_MAX))
         with _registry(bench, versions) as registry:
             return registry.fill_and_delete()
 
@@ -111,7 +111,8 @@ def _at_the_limit(bench: Bench) -> list[Row]:
     ]
 
 
-def _revision(kind: str, number: int) -> str:
+def revision(kind: str, number: int) -> str:
+    """Return one of many schemas that differ only in a description."""
     text = _schema(kind, "Order", _FIELDS)
     if kind == "PROTOBUF":
         return f'{text}option java_package = "shop.v{number}";'
@@ -240,7 +241,7 @@ class _Registry:
             _call(connection, "/subjects")  # connects, logs in and waits for the load
             figures = {}
             for kind in _FORMATS:
-                body = _json({"schemaType": kind, "schema": _revision(kind, VERSIONS_MAX)}).encode()
+                body = _json({"schemaType": kind, "schema": revision(kind, VERSIONS_MAX)}).encode()
                 figures[kind] = _timed_ms(connection, f"/subjects/{kind}-value/versions", body)
             paths = [f"/subjects/{kind}-value{query}" for kind in _FORMATS for query in ("", "?permanent=true")]
             ack_ms, _ = self._longest_ack_ms(
@@ -273,7 +274,7 @@ def _registry(bench: Bench, versions: Iterable[_Version]) -> Iterator[_Registry]
         servers = [stack.enter_context(secured(broker, protocols)) for broker in cluster.brokers]
         idle_mib = min(sum(_rss_mib(each)) for each in cluster.brokers)
         cluster.make_topic("_schemas", [1], {"cleanup.policy": "compact", "max.message.bytes": str(4 << 20)})
-        _fill(cluster.bootstrap, versions)
+        fill_schemas(cluster.bootstrap, versions)
         for broker, port in zip(cluster.brokers, free_ports(len(servers)), strict=True):
             broker.stop()
             broker.settings |= {**_enabled(port), "automq.schema.registry.listener": "SASL_SSL"}
@@ -294,7 +295,8 @@ def _usual_versions() -> Iterator[_Version]:
         yield kind, name, earlier + 1, _schema(kind, name, _FIELDS + earlier + 1)
 
 
-def _fill(bootstrap: str, versions: Iterable[_Version]) -> None:
+def fill_schemas(bootstrap: str, versions: Iterable[_Version]) -> None:
+    """Write versions to `_schemas`, as another registry would."""
     producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
     for index, (kind, name, number, schema) in enumerate(versions):
         named = {"subject": f"{name}-value", "version": number}
