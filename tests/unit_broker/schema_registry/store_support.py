@@ -30,8 +30,9 @@ class InlineChecker:
         await asyncio.sleep(len(source.text) / 100_000)
         return avro.parse(source)
 
-    async def incompatibilities(self, reader, writer, *, is_lenient):
-        return avro.incompatibilities(reader, writer, is_lenient)
+    async def conflicts(self, new, earlier, directions):
+        backward = avro.incompatibilities(new, earlier[0]) if directions.backward else []
+        return [(backward, avro.incompatibilities(earlier[0], new) if directions.forward else [])]
 
     async def resolved(self, source):
         return avro.resolved(source)

@@ -28,7 +28,15 @@ from avro.schema import (
 
 from automq_broker.schema_registry.formats import json_text, table_columns
 from automq_broker.schema_registry.formats.avro_document import AvroDocument
-from automq_broker.schema_registry.formats.model import Columns, InvalidSchema, Parsed, SchemaType, Source, last_words
+from automq_broker.schema_registry.formats.model import (
+    Columns,
+    InvalidSchema,
+    Parsed,
+    SchemaType,
+    Source,
+    last_words,
+    once_per_source,
+)
 
 _OTHER_FORMATS: Final = {
     SchemaType.PROTOBUF: re.compile(r"""\b(?:syntax|edition)\s*=\s*["']"""),
@@ -70,12 +78,17 @@ def columns(source: Source) -> Columns:
 
 def incompatibilities(reader: Source, writer: Source, _is_lenient: bool = False, /) -> list[str]:
     """See model.Format. An invalid default counts as none, because Java's reader fails on it."""
-    reading, writing = AvroDocument(reader).build(), AvroDocument(writer).build()
+    reading, writing = _built(reader), _built(writer)
     resolution = _Resolution()
     if resolution.can_read(reading, writing):
         return []
     root = cast("str", reading.name) if isinstance(reading, NamedSchema) else "the schema"
     return list(resolution.explain(reading, writing, root)) or [f"{root}: the reader cannot read the writer's type"]
+
+
+@once_per_source
+def _built(source: Source) -> Schema:
+    return AvroDocument(source).build()
 
 
 class _Resolution(ReaderWriterCompatibilityChecker):

@@ -11,6 +11,8 @@ from automq_broker.schema_registry.formats import model
 from automq_broker.schema_registry.formats.child import Child
 from automq_broker.schema_registry.formats.model import (
     CheckerUnavailable,
+    Conflicts,
+    Directions,
     LimitExceeded,
     Parsed,
     Source,
@@ -58,16 +60,14 @@ class Checker:
         _check_size(source)
         return await self._call(Child.parse, source)
 
-    async def incompatibilities(self, reader: Source, writer: Source, *, is_lenient: bool = False) -> list[str]:
-        """Return why `reader` cannot read data written with `writer`, or an empty list if it can.
+    async def conflicts(self, new: Source, earlier: Sequence[Source], directions: Directions) -> list[Conflicts]:
+        """Compare a schema with the first of the earlier ones, and return the conflicts with each.
 
-        For BACKWARD the new schema is the reader, and for FORWARD it is the writer.
+        It stops after the first that has any, or after a short time. The caller continues with the others.
         """
-        if reader.type != writer.type:
-            return [f"the reader's schema type is {reader.type}, but the writer's is {writer.type}"]
-        _check_size(reader)
-        _check_size(writer)
-        return await self._call(Child.incompatibilities, reader, writer, is_lenient)
+        for source in (new, *earlier):
+            _check_size(source)
+        return await self._call(Child.conflicts, new, earlier, directions)
 
     async def table_conflicts(self, new: Source, earlier: Sequence[Source]) -> list[str]:
         """Return why a schema's records would halt a table. Each column is as in the first earlier schema that has it."""

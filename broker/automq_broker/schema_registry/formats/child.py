@@ -8,12 +8,15 @@ import importlib
 import resource
 import signal
 import sys
+import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, cast
 
 from automq_broker.schema_registry.formats import model, table_columns
 from automq_broker.schema_registry.formats.model import (
     Columns,
+    Conflicts,
+    Directions,
     Format,
     InvalidSchema,
     LimitExceeded,
@@ -25,6 +28,8 @@ from automq_broker.schema_registry.formats.model import (
 _MODULES: Final = {SchemaType.AVRO: "avro", SchemaType.PROTOBUF: "protobuf", SchemaType.JSON: "json_schema"}
 _MESSAGES_MAX: Final = 20
 _MESSAGE_LENGTH_MAX: Final = 1000
+_TURN_S: Final = 0.1
+"""The CPU time after which a call starts no further comparison, so that other calls need not wait long."""
 _RECURSION_MAX: Final = 15 * model.DEPTH_MAX
 
 
@@ -36,9 +41,11 @@ class Child:
             with contextlib.suppress(ValueError):  # a lower limit applies, or the system lacks this limit
                 resource.setrlimit(which, (limit, limit))
         sys.setrecursionlimit(_RECURSION_MAX)
+        self._cpu_s = model.CPU_MAX_S
 
     def within(self, cpu_s: float, method: Callable[..., object], arguments: tuple[Any, ...]) -> object:
         """Call a method. After `cpu_s` of CPU time, SIGPROF ends the process, also inside a C library."""
+        self._cpu_s = cpu_s
         signal.setitimer(signal.ITIMER_PROF, cpu_s)
         try:
             return method(self, *arguments)
@@ -49,7 +56,20 @@ class Child:
         with _reporting_limits():
             return _format(source.type).parse(source)
 
-    def incompatibilities(self, reader: Source, writer: Source, is_lenient: bool) -> list[str]:
+    def conflicts(self, new: Source, earlier: Sequence[Source], directions: Directions) -> list[Conflicts]:
+        found, ends_at = [], time.process_time() + _TURN_S
+        for old in earlier:
+            backward = self._incompatibilities(new, old, directions.is_lenient) if directions.backward else []
+            forward = self._incompatibilities(old, new, directions.is_lenient) if directions.forward else []
+            found.append(Conflicts(backward, forward))
+            if backward or forward or time.process_time() > ends_at:
+                break
+        return found
+
+    def _incompatibilities(self, reader: Source, writer: Source, is_lenient: bool) -> list[str]:
+        if reader.type != writer.type:
+            return [f"the reader's schema type is {reader.type}, but the writer's is {writer.type}"]
+        signal.setitimer(signal.ITIMER_PROF, self._cpu_s)  # the limit applies to each comparison
         with _reporting_limits():
             found = _format(reader.type).incompatibilities(reader, writer, is_lenient)
         return _shortened(found)

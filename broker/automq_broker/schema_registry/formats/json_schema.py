@@ -5,9 +5,16 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from automq_broker.schema_registry.formats import json_text, table_columns
-from automq_broker.schema_registry.formats.json_document import root_of, validate
+from automq_broker.schema_registry.formats.json_document import Node, root_of, validate
 from automq_broker.schema_registry.formats.json_rules import Comparison
-from automq_broker.schema_registry.formats.model import Columns, InvalidSchema, Parsed, Source, last_words
+from automq_broker.schema_registry.formats.model import (
+    Columns,
+    InvalidSchema,
+    Parsed,
+    Source,
+    last_words,
+    once_per_source,
+)
 
 
 def parse(source: Source) -> Parsed:
@@ -31,15 +38,29 @@ def columns(source: Source) -> Columns:
 
 def incompatibilities(reader: Source, writer: Source, is_lenient: bool = False, /) -> list[str]:
     """See model.Format."""
-    reading, writing = json_text.load(reader.text), json_text.load(writer.text)
-    if reader.references == writer.references and json_text.identity(reading) == json_text.identity(writing):
+    if _identity(reader) == _identity(writer) and reader.references == writer.references:
         return []
     try:
         with _reporting_malformed():
-            problems = Comparison(is_lenient=is_lenient).check(root_of(reading, reader), [root_of(writing, writer)])
+            problems = Comparison(is_lenient=is_lenient).check(_root(reader), [_root(writer)])
     except InvalidSchema as error:
         return [f"$: compatibility cannot be decided, because {error}"]
     return [f"${path}: {reason}" for path, reason in problems]
+
+
+@once_per_source
+def _document(source: Source) -> object:
+    return json_text.load(source.text)
+
+
+@once_per_source
+def _identity(source: Source) -> bytes:
+    return json_text.identity(_document(source))
+
+
+@once_per_source
+def _root(source: Source) -> Node:
+    return root_of(_document(source), source)
 
 
 @contextmanager

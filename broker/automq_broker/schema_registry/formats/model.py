@@ -1,12 +1,15 @@
 """The types, errors and limits that the schema formats share."""
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Final, Protocol
+from functools import wraps
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from automq_broker.kernel.errors import AutomqError
+
+T = TypeVar("T")
 
 SCHEMA_BYTES_MAX: Final = 1_000_000
 """The size of one schema's text."""
@@ -63,6 +66,36 @@ class Source:
     text: str
     references: Mapping[str, str] = field(default_factory=dict)
     is_stored: bool = False
+    forms: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
+    """The results of the functions that are decorated with `once_per_source`."""
+
+
+def once_per_source(function: Callable[[Source], T]) -> Callable[[Source], T]:
+    """Keep a function's result in its source, so that a schema is parsed once for many comparisons."""
+
+    @wraps(function)
+    def remembering(source: Source) -> T:
+        if function not in source.forms:
+            source.forms[function] = function(source)
+        result: T = source.forms[function]
+        return result
+
+    return remembering
+
+
+class Conflicts(NamedTuple):
+    """Why a new schema cannot read the data of an earlier one (`backward`), and why that cannot read its data."""
+
+    backward: list[str]
+    forward: list[str]
+
+
+class Directions(NamedTuple):
+    """What a compatibility level checks. `is_lenient` is the compatibility policy LENIENT."""
+
+    backward: bool
+    forward: bool
+    is_lenient: bool = False
 
 
 @dataclass(frozen=True, slots=True)

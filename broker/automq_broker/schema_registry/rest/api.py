@@ -190,8 +190,8 @@ class Api:
     async def _latest_with_metadata(self, given: Arguments) -> object:
         subject = self._subject(given)
         wanted = dict(zip(given.query.get("key", ()), given.query.get("value", ()), strict=False))
-        versions = await self._registry.search(subject, given.show)
-        if (found := await run_sliced(_latest_with(versions, subject, wanted))) is None:
+        versions = await self._registry.versions_of(subject, given.show)
+        if (found := await run_sliced(_latest_with(versions, wanted))) is None:
             raise HttpError(Code.SCHEMA_NOT_FOUND, "Schema not found")
         return await self._formatted_version(given, found)
 
@@ -352,11 +352,11 @@ def _subject_of(version: Version) -> str:
     return version.subject
 
 
-def _latest_with(versions: Sequence[Version], subject: str, wanted: dict[str, str]) -> Steps[Version | None]:
-    """Find the subject's latest version whose metadata has all wanted properties."""
+def _latest_with(versions: Sequence[Version], wanted: dict[str, str]) -> Steps[Version | None]:
+    """Find the latest version whose metadata has all wanted properties."""
     for version in reversed(versions):
         yield 1
-        if version.subject == subject and version.schema.extras:
+        if version.schema.extras:
             yield _ROW_COST + len(version.schema.extras) // _BYTES_PER_COST
             metadata = json.loads(version.schema.extras).get("metadata")
             properties = metadata.get("properties") if isinstance(metadata, dict) else None

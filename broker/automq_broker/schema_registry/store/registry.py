@@ -77,6 +77,10 @@ class Registry:
         """Return the versions of the subjects with this prefix, in order."""
         return await run_sliced(_search(await self._leader.current(), prefix, show, latest_only=latest_only))
 
+    async def versions_of(self, subject: str, show: Show = Show.LIVE) -> list[Version]:
+        """Return a subject's versions in order, or none if it does not exist."""
+        return (await self._leader.current()).versions(subject, show)
+
     async def versions(self, subject: str, show: Show = Show.LIVE) -> list[int]:
         """Return a subject's version numbers."""
         return [each.version for each in (await self._leader.current()).existing_versions(subject, show)]
@@ -88,8 +92,8 @@ class Registry:
 
     async def latest_schema(self, subject: str) -> Schema | None:
         """Return the schema of a subject's highest live version, if it has one."""
-        versions = (await self._leader.current()).versions(subject)
-        return versions[-1].schema if versions else None
+        latest = (await self._leader.current()).latest(subject)
+        return latest.schema if latest else None
 
     async def version(self, subject: str, number: int, show: Show = Show.LIVE) -> Version:
         """Return one version, or the highest for LATEST."""
@@ -159,9 +163,9 @@ class Registry:
     ) -> list[str]:
         """Return why a schema conflicts with one version, or without `number`, why it could not be registered."""
         state = await self._leader.current()
-        if number not in (None, LATEST) and not state.versions(subject):
+        if number not in (None, LATEST) and not state.latest(subject):
             raise RegistryError(Code.VERSION_NOT_FOUND, f"Version {number} not found.")
-        only = state.version(subject, number) if number is not None and state.versions(subject) else None
+        only = state.version(subject, number) if number is not None and state.latest(subject) else None
         rules = Rules(state, self._checker)
         candidate = await rules.candidate(subject, schema, normalize=normalize)
         candidate.check_valid()
@@ -214,8 +218,8 @@ class Registry:
                 raise _not_permitted(f"Subject {subject} is in {mode} mode, and this registration needs {needed}.")
             free = _free_number(state, subject, None if number == LATEST else number, is_import=schema_id is not None)
             if schema_id is None:
-                latest = "".join(each.schema.extras for each in state.versions(subject)[-1:])
-                own = extras.of_new_version(schema.extras, latest, free, adds_number=number == LATEST)
+                inherited = latest.schema.extras if (latest := state.latest(subject)) else ""
+                own = extras.of_new_version(schema.extras, inherited, free, adds_number=number == LATEST)
                 candidate = candidate._replace(schema=candidate.schema.with_extras(own))
                 same = await self._check_new(rules, state, subject, candidate)
             else:

@@ -2,9 +2,9 @@
 
 import heapq
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from functools import partial
+from itertools import islice
 from typing import Final, NamedTuple
 
 from automq_broker.concurrency.time_slicer import run_sliced
@@ -13,6 +13,7 @@ from automq_broker.schema_registry.formats.checker import Checker
 from automq_broker.schema_registry.formats.model import (
     REFERENCES_MAX,
     CheckerUnavailable,
+    Directions,
     InvalidSchema,
     LimitExceeded,
     Parsed,
@@ -101,15 +102,19 @@ class Rules:
             reasons = ["it has an encoding rule"]
         else:
             with _as_registry_errors():
-                earlier = await run_sliced(self._latest_sources(subject))
+                versions = [
+                    *self._state.versions(subject, Show.DELETED),
+                    *self._state.versions(subject),
+                ]  # columns stay
+                earlier = await run_sliced(self._sources(reversed(versions)))
                 reasons = await self._checker.table_conflicts(self._source(schema), earlier)
         return [f"The new schema would halt the subject's table: {each}" for each in reasons]
 
-    def _latest_sources(self, subject: str) -> Steps[list[Source]]:
+    def _sources(self, versions: Iterable[Version]) -> Steps[list[Source]]:
+        """Return the sources of as many of the first versions as one call of the checker takes."""
         found: list[Source] = []
         size = 0
-        versions = [*self._state.versions(subject, Show.DELETED), *self._state.versions(subject)]  # columns stay
-        for version in versions[: -COMPARED_MAX - 1 : -1]:
+        for version in islice(versions, COMPARED_MAX):
             source = self._source(version.schema)
             size += (own := len(source.text) + sum(map(len, source.references.values())))
             if found and size > _COMPARED_BYTES_MAX:
@@ -120,22 +125,21 @@ class Rules:
 
     async def incompatibilities(self, subject: str, schema: Schema, only: Version | None = None) -> list[str]:
         """Return why a schema breaks the subject's level, for the highest version with which it conflicts."""
-        config, earlier = self._state.config(subject), [only] if only else self._state.versions(subject)
-        level, compare = config.level, partial(self._checker.incompatibilities, is_lenient=config.is_lenient)
-        if level is Level.NONE:
+        config, latest = self._state.config(subject), only or self._state.latest(subject)
+        if config.level is Level.NONE or latest is None:
             return []
+        left = self._state.versions(subject) if only is None and config.level in _TRANSITIVE else [latest]
+        directions = Directions(config.level in _BACKWARD, config.level in _FORWARD, config.is_lenient)
         with _as_registry_errors():
             new = self._source(schema)
-            for version in reversed(earlier if level in _TRANSITIVE else earlier[-1:]):
-                old, name, found = self._source(version.schema), f"version {version.version}", []
-                if level in _BACKWARD:
-                    reasons = await compare(new, old)
-                    found += [f"The new schema cannot read data of {name}: {each}" for each in reasons]
-                if level in _FORWARD:
-                    reasons = await compare(old, new)
-                    found += [f"Data of the new schema cannot be read with {name}: {each}" for each in reasons]
-                if found:
-                    return found
+            while left:
+                earlier = await run_sliced(self._sources(reversed(left)))
+                for backward, forward in await self._checker.conflicts(new, earlier, directions):
+                    name = f"version {left.pop().version}"
+                    found = [f"The new schema cannot read data of {name}: {each}" for each in backward]
+                    found += [f"Data of the new schema cannot be read with {name}: {each}" for each in forward]
+                    if found:
+                        return found
         return []
 
     async def formatted(self, schema: Schema, form: Format) -> str:
@@ -169,8 +173,8 @@ class Rules:
         return known[key]
 
     def _pinned(self, reference: Reference) -> Reference:
-        live = self._state.versions(reference.subject) if reference.version == LATEST else None
-        return reference._replace(version=live[-1].version) if live else reference
+        latest = self._state.latest(reference.subject) if reference.version == LATEST else None
+        return reference._replace(version=latest.version) if latest else reference
 
     def _source(self, schema: Schema, *, is_stored: bool = True) -> Source:
         """Add the texts of a schema's transitive references. Raises InvalidSchema."""

@@ -162,7 +162,13 @@ class State:
         """Return a subject's versions in ascending order."""
         stored = self.subjects.get(subject, {})
         found = (stored[number].version for number in sorted(stored))
-        return [each for each in found if show is Show.ALL or each.is_deleted == (show is Show.DELETED)]
+        return [each for each in found if _is_shown(each, show)]
+
+    def latest(self, subject: str, show: Show = Show.LIVE) -> Version | None:
+        """Return the last of `versions`, or None. COST: sorting numbers that are nearly in order runs no Python code."""
+        stored = self.subjects.get(subject, {})
+        found = (stored[number].version for number in sorted(stored, reverse=True))
+        return next((each for each in found if _is_shown(each, show)), None)
 
     def existing_versions(self, subject: str, show: Show = Show.LIVE) -> list[Version]:
         """Like `versions`, but raises SUBJECT_NOT_FOUND if there is none."""
@@ -175,10 +181,13 @@ class State:
         if number != LATEST and not 1 <= number <= NUMBER_MAX:
             text = f"The specified version '{number}' is not a valid version id. Use 1 to {NUMBER_MAX}, or 'latest'."
             raise RegistryError(Code.INVALID_VERSION, text)
-        versions = self.versions(subject) if number == LATEST and show is Show.ALL else None
-        for each in reversed(versions or self.existing_versions(subject, show)):
-            if number in (LATEST, each.version):
-                return each
+        if number == LATEST:
+            found = (self.latest(subject) if show is Show.ALL else None) or self.latest(subject, show)
+        else:
+            found = self.find(subject, number)
+        if found is not None and _is_shown(found, show):
+            return found
+        self.existing_versions(subject, show)
         raise RegistryError(Code.VERSION_NOT_FOUND, f"Version {number} not found.")
 
     def find(self, subject: str, number: int) -> Version | None:
@@ -214,3 +223,7 @@ class State:
         """Return the mode that applies to a subject."""
         shared = self.modes.get(None, Mode.READWRITE)
         return shared if shared is Mode.READONLY_OVERRIDE else self.modes.get(subject, shared)
+
+
+def _is_shown(version: Version, show: Show) -> bool:
+    return show is Show.ALL or version.is_deleted == (show is Show.DELETED)

@@ -16,6 +16,7 @@ from automq_broker.schema_registry.formats import model
 from automq_broker.schema_registry.formats.checker import Checker
 from automq_broker.schema_registry.formats.model import (
     CheckerUnavailable,
+    Directions,
     InvalidSchema,
     LimitExceeded,
     SchemaType,
@@ -29,6 +30,11 @@ SLOW = (
     Source(JSON, json.dumps({"properties": {"a" * 60 + "!": {}}})),
 )
 """A reader and a writer whose comparison does not end, because the pattern backtracks."""
+
+
+async def compare(checker, reader, writer):
+    [conflicts] = await checker.conflicts(reader, [writer], Directions(backward=True, forward=False))
+    return conflicts.backward
 
 
 @pytest.fixture(scope="module")
@@ -71,7 +77,7 @@ def test_a_schema_beyond_a_size_limit_is_rejected_before_a_process_starts(run, s
         with pytest.raises(LimitExceeded, match=message):
             run(unused.parse(Source(schema_type, text, references)))
         with pytest.raises(LimitExceeded, match=message):
-            run(unused.incompatibilities(Source(schema_type, ""), Source(schema_type, text, references)))
+            run(compare(unused, Source(schema_type, ""), Source(schema_type, text, references)))
         assert unused._helper is None
 
 
@@ -88,7 +94,7 @@ def test_schemas_near_the_size_limit_are_parsed_and_compared(run, checker, schem
     old, new = wide("string"), wide("boolean")
     assert 0.9 < len(new.text) / model.SCHEMA_BYTES_MAX < 1
     assert run(checker.parse(new)).text == new.text
-    [found] = run(checker.incompatibilities(new, old))
+    [found] = run(compare(checker, new, old))
     assert ".f28000: " in found
 
 
@@ -100,7 +106,7 @@ def nested(schema_type, depth, leaf):
 def test_a_schema_at_the_depth_limit_is_parsed_and_compared(run, checker, schema_type):
     old, new = (nested(schema_type, model.DEPTH_MAX, leaf) for leaf in ("string", "boolean"))
     assert run(checker.parse(old)).identity != run(checker.parse(new)).identity
-    assert "[][][]: " in run(checker.incompatibilities(new, old))[0]
+    assert "[][][]: " in run(compare(checker, new, old))[0]
 
 
 @pytest.mark.parametrize("schema_type", [AVRO, JSON])
@@ -120,7 +126,7 @@ def test_a_schema_with_the_most_references_is_parsed_and_compared(run, checker, 
         return source(JSON, {"properties": properties}, dict.fromkeys(names, json.dumps({"type": leaf})))
 
     run(checker.parse(schema("string")))
-    found = run(checker.incompatibilities(schema("string"), schema("boolean")))
+    found = run(compare(checker, schema("string"), schema("boolean")))
     assert len(found) == 21
     assert found[-1].endswith(" more")
 
@@ -135,12 +141,12 @@ def linked(schema_type, count, leaf):
 
 @pytest.mark.parametrize("schema_type", [AVRO, JSON])
 def test_a_type_that_many_paths_reach_is_compared_once(run, checker, schema_type):
-    assert run(checker.incompatibilities(linked(schema_type, 60, "string"), linked(schema_type, 60, "boolean")))
+    assert run(compare(checker, linked(schema_type, 60, "string"), linked(schema_type, 60, "boolean")))
 
 
 def test_a_long_chain_of_types_is_rejected(run, checker):
     with pytest.raises(LimitExceeded, match="nested too deeply"):
-        run(checker.incompatibilities(linked(JSON, 3000, "string"), linked(JSON, 3000, "boolean")))
+        run(compare(checker, linked(JSON, 3000, "string"), linked(JSON, 3000, "boolean")))
 
 
 def test_an_error_does_not_repeat_a_large_schema(run, checker):
@@ -150,7 +156,7 @@ def test_an_error_does_not_repeat_a_large_schema(run, checker):
 
 
 def test_schemas_of_different_types_are_incompatible(run, checker):
-    assert run(checker.incompatibilities(SMALL, Source(JSON, "{}"))) == [
+    assert run(compare(checker, SMALL, Source(JSON, "{}"))) == [
         "the reader's schema type is AVRO, but the writer's is JSON"
     ]
 
@@ -159,7 +165,7 @@ def test_a_slow_check_is_stopped_and_the_next_call_gets_its_own_time(run):
     async def scenario(checker):
         process = await started_process(checker)
         checker._cpu_max_s = 0.2
-        slow, waiting = asyncio.create_task(checker.incompatibilities(*SLOW)), asyncio.create_task(checker.parse(SMALL))
+        slow, waiting = asyncio.create_task(compare(checker, *SLOW)), asyncio.create_task(checker.parse(SMALL))
         await asyncio.sleep(0)
         checker._cpu_max_s = model.CPU_MAX_S
         with pytest.raises(LimitExceeded, match="s of CPU time"):
@@ -207,7 +213,7 @@ def test_a_schema_that_needs_too_much_memory_is_rejected(run):
 def test_a_process_that_dies_fails_only_the_running_call(run, checker):
     async def scenario():
         process = await started_process(checker)
-        slow, waiting = asyncio.create_task(checker.incompatibilities(*SLOW)), asyncio.create_task(checker.parse(SMALL))
+        slow, waiting = asyncio.create_task(compare(checker, *SLOW)), asyncio.create_task(checker.parse(SMALL))
         await asyncio.sleep(0.1)
         process.kill()
         with pytest.raises(CheckerUnavailable):
@@ -227,7 +233,7 @@ def test_a_process_that_died_while_idle_is_replaced_without_an_error(run, checke
 def test_a_cancelled_call_does_not_delay_the_next(run, checker):
     async def scenario():
         await checker.parse(SMALL)
-        slow = asyncio.create_task(checker.incompatibilities(*SLOW))
+        slow = asyncio.create_task(compare(checker, *SLOW))
         await asyncio.sleep(0.1)
         slow.cancel()
         assert (await checker.parse(SMALL)).text == '"int"'
@@ -253,6 +259,6 @@ def test_a_json_schema_reads_no_file_and_no_address(run, checker, tmp_path, keyw
             with pytest.raises(InvalidSchema, match="neither in the schema nor in its references"):
                 run(checker.parse(schema))
             for writer in ({}, {"enum": [{"a": 1}]}):  # the library's validator tests the values of an enum
-                [found] = run(checker.incompatibilities(schema, source(JSON, writer)))
+                [found] = run(compare(checker, schema, source(JSON, writer)))
                 assert "cannot be decided" in found
         assert select.select([server], [], [], 0)[0] == []

@@ -3,12 +3,13 @@
 import asyncio
 import json
 from contextlib import closing
+from unittest import mock
 
 import pytest
 from automq_broker.schema_registry.formats.checker import Checker
 from automq_broker.schema_registry.store.model import Config, Level, Schema, Version
 from automq_broker.schema_registry.store.records import Key, Kind, Record, Stored, encode_key
-from automq_broker.schema_registry.store.rules import Rules
+from automq_broker.schema_registry.store.rules import COMPARED_MAX, Rules
 from automq_broker.schema_registry.store.state import State
 
 
@@ -85,3 +86,13 @@ def test_lookup_finds_a_migrated_schema_despite_its_formatting(run, checker, mak
 
     assert find(make("AB")).schema == migrated
     assert find(make("AD")) is None
+
+
+@pytest.mark.parametrize("make", [avro, json_schema, protobuf])
+def test_a_transitive_level_finds_the_highest_conflict_among_many_versions(run, checker, make):
+    schemas = [make("AB"), make("AC"), *[make("A")] * (COMPARED_MAX + 5)]
+    rules = Rules(state_with(Level.BACKWARD_TRANSITIVE, *schemas), checker)
+    with mock.patch.object(checker, "conflicts", wraps=checker.conflicts) as conflicts:
+        [reason] = run(rules.incompatibilities("s", make("A")))
+    assert reason.startswith("The new schema cannot read data of version 2: ")
+    assert len(conflicts.call_args_list[0].args[1]) == COMPARED_MAX

@@ -23,6 +23,7 @@ from automq_broker.schema_registry.formats.model import (
     Source,
     digest,
     last_words,
+    once_per_source,
 )
 from automq_broker.schema_registry.formats.protobuf import dialect, ordering, rules, table_columns
 from automq_broker.schema_registry.formats.protobuf.compiler import (
@@ -76,7 +77,7 @@ def parse(source: Source) -> Parsed:
 
 def incompatibilities(reader: Source, writer: Source, _is_lenient: bool = False, /) -> list[str]:
     """Return why `reader` cannot read data written with `writer`."""
-    return rules.incompatibilities(_compiled(reader), _compiled(writer))
+    return rules.incompatibilities(_compared(reader), _compared(writer))
 
 
 def serialized(source: Source) -> str:
@@ -95,3 +96,7 @@ def columns(source: Source) -> Columns:
 
 def _compiled(source: Source) -> Compiled:
     return compile_leniently(source) if source.is_stored else compile_schema(source)
+
+
+_compared = once_per_source(_compiled)
+"""Like `_compiled`, for callers that do not change the result."""
