@@ -85,7 +85,8 @@ def run_program(words: Sequence[str], output: Path) -> Usage:
 
 @cache
 def _forks() -> ForkServerContext:
-    root, names = Path(automq_broker.__path__[0]), ["bench.run", "confluent_kafka.admin", "uvloop"]
+    root, names = Path(automq_broker.__path__[0]), ["uvloop"]
+    names += [name for name in sys.modules if name.startswith("bench.")]  # each fork imports the main module again
     for package in _PRELOADED:
         found = pkgutil.walk_packages([str(root / package.replace(".", "/"))], f"automq_broker.{package}.")
         names += [each.name for each in found]

@@ -58,15 +58,19 @@ class _Result(NamedTuple):
 def interfaces(bench: Bench) -> list[Row]:
     """Measure the selected parts, first on the small cluster and then on the large one."""
     raise_open_files_limit()
-    costs, failures = [], list[str]()
-    for factor in (1, GROWTH):
-        with site_of(bench, factor * bench.scale) as site:
-            costs.append(dict(_measure_parts(bench, site, failures)))
-    results = [_Result(entry, small, costs[1][key][1]) for key, (entry, small) in costs[0].items() if key in costs[1]]
+    failures: list[str] = []
+    with site_of(bench, bench.scale) as site:
+        small = {place: cost for place, _, cost in _measure_parts(bench, site, failures)}
     print(
         "".join(f"{each:>14}" for each in ("command, ms", "broker, ms", "command, MiB", "broker, MiB")), "   growth of"
     )
-    print("  small  large" * 4, "   CPU job", *(f"\n{each}" for each in results), flush=True)
+    print("  small  large" * 4, "   CPU job")
+    results = []
+    with site_of(bench, GROWTH * bench.scale) as site:
+        for place, entry, large in _measure_parts(bench, site, failures):
+            if place in small:
+                results.append(_Result(entry, small[place], large))
+                print(results[-1], flush=True)
     fast = [f"{each.entry.title}: {each.growth:.1f} times" for each in results if each.grows_too_fast]
     slowest = sorted(results, key=lambda each: -each.large.cpu_ms)[:_SLOWEST]
     return [
@@ -79,10 +83,8 @@ def interfaces(bench: Bench) -> list[Row]:
     ]
 
 
-def _measure_parts(
-    bench: Bench, site: Site, failures: list[str]
-) -> Iterator[tuple[tuple[str, int], tuple[Entry, _Cost]]]:
-    """Yield each entry that succeeds with its cost, by its part and its place there."""
+def _measure_parts(bench: Bench, site: Site, failures: list[str]) -> Iterator[tuple[tuple[str, int], Entry, _Cost]]:
+    """Yield each entry that succeeds with its place in the table and its cost."""
     for part in bench.parts or PARTS:
         progress(f"{part}, with {site.sizes['topics']} topics")
         for place, step in enumerate(PARTS[part]):
@@ -90,7 +92,7 @@ def _measure_parts(
                 step(site)
                 continue
             try:
-                yield (part, place), (step, _measure(step, site))
+                yield (part, place), step, _measure(step, site)
             except EntryFailed as error:
                 failures.append(f"{step.title}: {error}")
                 progress(failures[-1])
