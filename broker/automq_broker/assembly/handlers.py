@@ -4,6 +4,7 @@ import random
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
+from uuid import UUID
 
 from automq_broker.assembly import config
 from automq_broker.assembly.client_metrics import build_receiver
@@ -105,10 +106,9 @@ def join_coordinators(coordinators: GroupCoordinators, running: RunningEngine) -
         created = frozenset(record.name for record in of_kind(records, TopicAdded))
         is_any_gone = bool(of_kind(records, TopicRemoved, TopicTrashed, TopicRestored))
         if created or is_any_gone:
-            purged = (
-                None if of_kind(records, TopicRestored) else [each.topic_id for each in of_kind(records, TopicRemoved)]
-            )
-            coordinators.topics_changed(created, is_any_gone=is_any_gone, purged=purged)
+            departed: dict[UUID, str | None] = {each.topic_id: None for each in of_kind(records, TopicRemoved)}
+            departed |= {each.topic_id: each.name for each in of_kind(records, TopicRestored)}
+            coordinators.topics_changed(created, is_any_gone=is_any_gone, departed=departed)
 
     metadata.subscribe(applied, lambda _: coordinators.topics_changed(frozenset(), is_any_gone=True))
     running.engine.open_partitions.on_opened(coordinators.opened)

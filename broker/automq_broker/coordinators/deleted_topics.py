@@ -6,7 +6,7 @@ ORDER: a group is cleaned before its next request at the latest. No request ther
 and no tombstone erases a commit for a new topic of the same name.
 """
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Final
@@ -33,8 +33,10 @@ class _Backlog:
     """The first deletion since each group was last cleaned."""
     created: dict[str, int] = field(default_factory=dict)
     """The last creation of each topic since this backlog began."""
-    restored: int = 0
-    """The last change that may have restored a topic, which can misplace the offsets under a name that still exists."""
+    restored: dict[str, int] = field(default_factory=dict)
+    """The last restore under each name since this backlog began."""
+    unknown: int = 0
+    """The last change that may have restored any topic."""
 
 
 class DeletedTopicCleaner:
@@ -52,18 +54,20 @@ class DeletedTopicCleaner:
         created: frozenset[str],
         *,
         is_any_gone: bool,
-        purged: Collection[UUID] | None = None,
+        departed: Mapping[UUID, str | None] | None = None,
     ) -> None:
         """Apply a metadata change to active shards. See `GroupCoordinators.topics_changed`."""
         self._changes += 1
         is_running, creations = bool(self._backlogs), dict.fromkeys(created, self._changes)
+        restores = dict.fromkeys(filter(None, (departed or {}).values()), self._changes)
         for shard in shards:
             if is_any_gone:
                 backlog = self._backlogs.setdefault(shard, _Backlog())
                 group_ids = chain(shard.machine.groups, shard.machine.saved.group_ids())
                 backlog.groups = dict.fromkeys(group_ids, self._changes) | backlog.groups
-                backlog.restored = self._changes if purged is None else backlog.restored
-                shard.machine.saved.trash_changed(purged)
+                backlog.restored |= restores
+                backlog.unknown = self._changes if departed is None else backlog.unknown
+                shard.machine.saved.trash_changed(departed)
             if shard in self._backlogs:
                 self._backlogs[shard].created |= creations
         if not is_running and not run_slice(steps := self._clean_all()).is_done:
@@ -76,7 +80,10 @@ class DeletedTopicCleaner:
             return 0
         named = shard.machine.topic_names(group_id)
         gone = frozenset(name for name in named if backlog.created.get(name, 0) >= since or not self._is_topic(name))
-        if not gone and backlog.restored < since and not shard.machine.saved.may_be_released(group_id):
+        is_restored = backlog.unknown >= since or any(
+            backlog.restored[name] >= since for name in backlog.restored.keys() & named
+        )
+        if not gone and not is_restored and not shard.machine.saved.may_be_released(group_id):
             return _GROUP_COST + _NAME_COST * len(named)
         if deleted := gone and gone - shard.machine.saved.recoverable(group_id, gone):
             shard.feed(shard.machine.on_topics_deleted, group_id, deleted)

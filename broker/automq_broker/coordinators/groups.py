@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from typing import Any, TypeVar
@@ -147,12 +147,12 @@ class GroupCoordinators:
             self._runtime.closed(handle)
 
     def topics_changed(
-        self, created: frozenset[str], *, is_any_gone: bool, purged: Collection[UUID] | None = None
+        self, created: frozenset[str], *, is_any_gone: bool, departed: Mapping[UUID, str | None] | None = None
     ) -> None:
         """Delete, save or return committed offsets after the metadata has changed.
 
-        `is_any_gone` says that a topic was deleted, restored or purged. If none was restored, `purged` may have the ids
-        of all topics that were removed permanently, which saves looking up the others.
+        `is_any_gone` says that a topic was deleted, restored or purged. `departed` has each topic that was removed
+        permanently, and each that was restored with its name. Without it, every offset's topic is looked up.
         `created` names the topics that are new in the same commit. A topic that reuses a deleted topic's name thus
         starts without offsets, even in partitions that are still loading.
         """
@@ -160,7 +160,7 @@ class GroupCoordinators:
             if shard.state is not ShardState.ACTIVE:
                 self._created_topics.setdefault(shard.handle.index, set()).update(created)
         active = [shard for shard in self._runtime.shards() if shard.state is ShardState.ACTIVE]
-        self._cleaner.topics_changed(active, created, is_any_gone=is_any_gone, purged=purged)
+        self._cleaner.topics_changed(active, created, is_any_gone=is_any_gone, departed=departed)
 
     def close(self) -> None:
         """Fail all waiting requests before the process exits."""

@@ -36,8 +36,8 @@ _TOPIC_COST, _OFFSET_COST = 10, 60
 _APPEND_CHARACTERS: Final = 25_000
 """The size of one append. It keeps an append below `max.message.bytes`, and its work within one loop iteration."""
 _RECORD_CHARACTERS: Final = 150
-_PURGES_MAX: Final = 2000
-"""The number of purges that are remembered. A group that is further behind checks all its saved topics."""
+_DEPARTURES_MAX: Final = 2000
+"""The number of purged and restored topics that are remembered. A group that is further behind checks all its topics."""
 _NEVER: Final = -1
 
 OpenEpoch = Callable[[int], int | None]
@@ -91,18 +91,18 @@ class SavedOffsets:
         self._trash = trash
         self._saved: dict[str, _Saved] = {}
         self._changes = 0
-        """Counts the purged topics, and the other changes that may have taken topics out of the trash."""
-        self._purged: deque[str] = deque(maxlen=_PURGES_MAX)
-        """The topic ids of the latest changes, as far back as these were purges."""
+        """Counts the topics that have left the trash, and the changes whose topics are not known."""
+        self._departed: deque[str] = deque(maxlen=_DEPARTURES_MAX)
+        """The topic ids of the latest changes, as far back as they are known."""
 
-    def trash_changed(self, purged: Collection[UUID] | None) -> None:
-        """Take note that these topics were purged, or with None that any topic may have left the trash."""
-        if purged is None:
+    def trash_changed(self, departed: Collection[UUID] | None) -> None:
+        """Take note that these topics were purged or restored, or with None that any topic may have been."""
+        if departed is None:
             self._changes += 1
-            self._purged.clear()
+            self._departed.clear()
         elif self._saved:
-            self._changes += len(purged)
-            self._purged.extend(map(str, purged))
+            self._changes += len(departed)
+            self._departed.extend(map(str, departed))
 
     def may_be_released(self, group_id: str) -> bool:
         """Whether a topic in which a group has saved offsets may have left the trash."""
@@ -313,15 +313,15 @@ class SavedOffsets:
             found = self._trash.find(topic_id := UUID(key))
             if found == (topic_id, None) or not saved.offsets.has_topic(key):
                 saved.unchecked.discard(key)
-            elif found is None or found.name is not None:  # a former id stays unchecked, because no purge names it
+            elif found is None or found.name is not None:  # a former id stays unchecked, because no change names it
                 yield key, found
 
     def _unchecked(self, saved: _Saved) -> set[str]:
         """Bring a group's unchecked topic ids up to date, and return them."""
-        if (behind := self._changes - saved.checked_at) > len(self._purged):
+        if (behind := self._changes - saved.checked_at) > len(self._departed):
             saved.unchecked = saved.offsets.topic_names()
         else:
-            saved.unchecked.update(filter(saved.offsets.has_topic, islice(reversed(self._purged), behind)))
+            saved.unchecked.update(filter(saved.offsets.has_topic, islice(reversed(self._departed), behind)))
         saved.checked_at = self._changes
         return saved.unchecked
 

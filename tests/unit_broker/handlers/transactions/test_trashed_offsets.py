@@ -336,7 +336,7 @@ async def test_random_changes_with_a_failing_coordinator_keep_each_topics_offset
 
 
 @story
-async def test_a_deletion_and_a_purge_look_up_no_other_topic() -> None:
+async def test_a_deletion_a_restore_and_a_purge_look_up_no_other_topic() -> None:
     async with running() as broker:
         others = {f"other{number}": await broker.create(f"other{number}") for number in range(6)}
         for name in (*others, "t"):
@@ -353,6 +353,10 @@ async def test_a_deletion_and_a_purge_look_up_no_other_topic() -> None:
             await broker.delete("unread")
             await broker.offsets()
             find.assert_not_called()
+            await broker.restore()
+            assert (await broker.offsets())["t"] == 5
+            await broker.delete()
+            await broker.offsets()
             await broker.purge()
             assert len(await broker.stored_keys()) == len(others)
             assert {call.args[1] for call in find.call_args_list}.isdisjoint(list(others.values())[:3])
