@@ -63,3 +63,14 @@ def test_a_name_adds_no_line_and_no_control_character_to_the_output(name, capsys
     document = capsys.readouterr().out.removesuffix("\n")
     assert document.isprintable()
     assert json.loads(document) == {name: name}
+
+
+def test_a_long_table_looks_like_a_short_one(capsys):
+    rows = [("表\x1b[2J", 1, None), ("b", 22222, "[red]")]
+
+    def printed(repeats):
+        print_table("Title", ("name", "count ", "note"), rows * repeats)
+        return [line.rstrip() for line in capsys.readouterr().out.splitlines()]
+
+    short, long = printed(1), printed(500)
+    assert long == [*short[:3], *short[3:5] * 500, ""]

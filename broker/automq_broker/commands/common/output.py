@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, Protocol
 
 import click
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
     from rich.console import Console
 
 _PIPED_WIDTH = 160
+_WRAPPED_ROWS_MAX = 200
+"""A longer table is not fitted to the terminal, because rich needs up to a millisecond for each row."""
 _LINE_EVERY_S = 10.0
 _UNITS = ("KiB", "MiB", "GiB", "TiB", "PiB")
 
@@ -112,6 +115,10 @@ def echo(*lines: str, err: bool = False) -> None:
 
 def print_table(title: str, columns: Sequence[str], rows: Iterable[Iterable[object]]) -> None:
     """Print a table. Columns whose name ends in a space are right-aligned, for numbers."""
+    cells = [["" if cell is None else printable(str(cell)) for cell in row] for row in rows]
+    if len(cells) > _WRAPPED_ROWS_MAX:
+        _print_long_table(title, columns, cells)
+        return
     from rich import box  # noqa: PLC0415
     from rich.table import Table  # noqa: PLC0415
     from rich.text import Text  # noqa: PLC0415
@@ -125,10 +132,29 @@ def print_table(title: str, columns: Sequence[str], rows: Iterable[Iterable[obje
     )
     for name in columns:
         table.add_column(name.rstrip(), justify="right" if name.endswith(" ") else "left", overflow="fold")
-    for row in rows:
-        table.add_row(*(Text("" if cell is None else printable(str(cell))) for cell in row))
+    for row in cells:
+        table.add_row(*map(Text, row))
     console().print(table)
     click.echo()
+
+
+def _print_long_table(title: str, columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+    from rich.cells import cell_len  # noqa: PLC0415
+
+    def width_of(cell: str) -> int:
+        return len(cell) if cell.isascii() else cell_len(cell)
+
+    def line(row: Sequence[str]) -> str:
+        padded = []
+        for name, width, cell in zip(columns, widths, row, strict=False):
+            space = " " * (width - width_of(cell))
+            padded.append(space + cell if name.endswith(" ") else cell + space)
+        return "   ".join(padded).rstrip()
+
+    head = [name.rstrip() for name in columns]
+    widths = [max(map(width_of, column)) for column in zip_longest(head, *rows, fillvalue="")]
+    rule = ("─" if sys.stdout.encoding.lower().startswith("utf") else "-") * (sum(widths) + 3 * (len(widths) - 1))
+    click.echo("\n".join([*filter(None, [printable(title)]), line(head), rule, *map(line, rows), ""]))
 
 
 def console(*, is_error: bool = False) -> "Console":
