@@ -144,7 +144,7 @@ PARTS: dict[str, list[Step]] = {
     ],
     "topics": [
         *map(read_all, ("automq topic list", "kcat -L", "GET /v1/topics", "console topics", "GET /v1/tables")),
-        *map(read_all, ("automq tables status", "automq topic describe wide")),
+        *map(read_all, ("automq tables status", "automq topic describe wide", "automq topic describe log --admin {admin}")),
         *map(read, ("automq topic describe log", "automq topic configs log")),
         read_all("console partitions", body=_WIDE),
         *(read(f"console {call}", body=_ONE) for call in ("configs", "topic-durability", "topic-table", "topic-safeguards")),
@@ -173,7 +173,7 @@ PARTS: dict[str, list[Step]] = {
         read("automq consume log --from-beginning --max-messages 1"),
         read_all("automq tables infer log --records {records}"),
         change("console send", body=_ONE | {"value": "text"}),
-        read_all("console records", body=lambda site: {
+        read("console records", body=lambda site: {
             "topic": "log", "ranges": [(n, 0, site.sizes["records"] // 3) for n in range(3)], "filter": {"value": "absent"}}),
         _overwrite_keys,
         change_all("automq topic rewind prices --to-offsets 0:{middle} --delete-unknown --yes"),
@@ -247,15 +247,16 @@ PARTS: dict[str, list[Step]] = {
     ],
     "registry": [
         Site.start_registry,
-        _note(subject=lambda _: "AVRO-value", version=lambda _: "latest", id=lambda _: 7),
+        _note(subject=lambda _: "AVRO-value", version=lambda _: "latest"),
         read("registry GET /subjects/{subject}/versions/{version}"),
-        _note(guid=lambda site: site.last["guid"]),
+        read("registry GET /subjects/{subject}/versions/{version}", values={"subject": "s1-value"}),
+        _note(guid=lambda site: site.last["guid"], id=lambda site: site.last["id"]),
         *(read(f"registry GET /{path}") for path in (
             "", "contexts", "schemas/types", "v1/metadata/id", "v1/metadata/version", "config", "mode",
-            "schemas/ids/{id}", "schemas/ids/{id}/schema", "schemas/ids/{id}/subjects", "schemas/ids/{id}/versions",
-            "schemas/guids/{guid}", "schemas/guids/{guid}/ids",
+            "schemas/ids/{id}", "schemas/ids/{id}/schema", "schemas/guids/{guid}", "schemas/guids/{guid}/ids",
             "subjects/{subject}/versions/{version}/schema", "subjects/{subject}/versions/{version}/referencedby")),
-        *(read_all(f"registry GET /{path}") for path in ("schemas", "subjects", "subjects/{subject}/versions")),
+        *(read_all(f"registry GET /{path}") for path in (
+            "schemas", "subjects", "subjects/{subject}/versions", "schemas/ids/{id}/subjects", "schemas/ids/{id}/versions")),
         read_all("console subjects"),
         read_all("console subject", body={"subject": "AVRO-value"}),
         read("console schema", body={"subject": "AVRO-value", "version": 1}),

@@ -110,10 +110,8 @@ def _command_of(words: list[str]) -> tuple[str, click.Command]:
 
 def _addresses(words: list[str], site: Site) -> list[str]:
     """Return the options that point a command at the site."""
-    known = {
-        "--bootstrap-server": site.broker.bootstrap,
-        "--admin": f"http://127.0.0.1:{site.broker.admin_port}",
-        "--token-file": site.directory / "token",
-    }
     options = {name for each in _command_of(words)[1].params for name in each.opts}
-    return [f"{name}={value}" for name, value in known.items() if name in options]
+    found = [f"--bootstrap-server={site.broker.bootstrap}"] if "--bootstrap-server" in options else []
+    if "--token-file" in options:
+        found += [f"--admin={site.values['admin']}", f"--token-file={site.directory / 'token'}"]
+    return found

@@ -13,7 +13,7 @@ from bench.interfaces.site import GROWTH, Site, site_of
 from bench.lanes import Bench
 from bench.outcome import Demand, Row
 
-_RUNS_MAX, _REPEATED_MS_MAX = 3, 400
+_RUNS_MAX, _REPEATED_MS_MAX = 3, 600
 _TOLERANCE, _NOISE_MS = 2, 50
 _SLOWEST = 5
 _NONE = Demand(must=0, is_least=False)

@@ -49,6 +49,7 @@ class Site:
             **self.sizes,
             "directory": self.directory,
             "bucket": bucket,
+            "admin": f"http://127.0.0.1:{self.broker.admin_port}",
             "bootstrap": self.broker.bootstrap,
         }
 

@@ -298,9 +298,16 @@ def _usual_versions() -> Iterator[_Version]:
 def fill_schemas(bootstrap: str, versions: Iterable[_Version]) -> None:
     """Write versions to `_schemas`, as another registry would."""
     producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
-    for index, (kind, name, number, schema) in enumerate(versions):
+    ids: dict[str, int] = {}
+    for kind, name, number, schema in versions:
         named = {"subject": f"{name}-value", "version": number}
-        value = {**named, "id": index + 1, "schemaType": kind, "schema": schema, "deleted": False}
+        value = {
+            **named,
+            "id": ids.setdefault(schema, len(ids) + 1),
+            "schemaType": kind,
+            "schema": schema,
+            "deleted": False,
+        }
         producer.produce("_schemas", _json(value), _json({"keytype": "SCHEMA", **named, "magic": 1}))
     assert producer.flush(60) == 0
 

@@ -121,16 +121,16 @@ class Api:
 
     @_route("GET", "/schemas/ids/{id}", "/schemas/guids/{guid}")
     async def _schema(self, given: Arguments) -> object:
-        uses = await self._uses(given)
+        uses = await self._uses(given, _CACHED_SUBJECTS_MAX)
         body = _schema_json(await self._formatted(given, uses[0].schema)) | {
             "guid": given.path.get("guid", uses[0].guid)
         }
-        readers = () if given.format is Format.RESOLVED else uses[:_CACHED_SUBJECTS_MAX]  # references have other ACLs
+        readers = () if given.format is Format.RESOLVED else uses  # references have other ACLs
         return Response(HTTPStatus.OK, encode(body), tuple({each.subject for each in readers}))
 
     @_route("GET", "/schemas/ids/{id}/schema")
     async def _schema_text(self, given: Arguments) -> object:
-        schema = await self._formatted(given, (await self._uses(given))[0].schema)
+        schema = await self._formatted(given, (await self._uses(given, 1))[0].schema)
         return Response(HTTPStatus.OK, schema.text.encode())
 
     @_route("GET", "/schemas/ids/{id}/subjects")
@@ -144,13 +144,16 @@ class Api:
 
     @_route("GET", "/schemas/guids/{guid}/ids")
     async def _ids_of_guid(self, given: Arguments) -> object:
-        return [{"context": ".", "id": each} for each in sorted({each.id for each in await self._uses(given)})]
+        return [{"context": ".", "id": each.id} for each in await self._uses(given, 1)]
 
-    async def _uses(self, given: Arguments) -> list[Version]:
-        """Return the versions with the path's id or GUID that the caller may read. There is at least one."""
+    async def _uses(self, given: Arguments, limit: int | None = None) -> list[Version]:
+        """Return the versions with the path's id or GUID that the caller may read. There is at least one.
+
+        COST: thousands of subjects may share one schema, such as that of a string key.
+        """
         guid = given.path.get("guid")
         found = await (self._registry.by_guid(guid) if guid else self._registry.by_id(given.schema_id))
-        if not (readable := await self._readable(given, found, _subject_of)):
+        if not (readable := await self._readable(given, found, _subject_of, limit)):
             raise self._rights.schema_denial(given.caller, found[0].subject)
         return readable
 
@@ -324,12 +327,16 @@ class Api:
             self._rights.require(given.caller, Operation.DESCRIBE, reference.subject)
         return schema
 
-    async def _readable(self, given: Arguments, rows: Iterable[T], subject_of: Callable[[T], str]) -> list[T]:
+    async def _readable(
+        self, given: Arguments, rows: Iterable[T], subject_of: Callable[[T], str], limit: int | None = None
+    ) -> list[T]:
         def steps() -> Steps[list[T]]:
             readable = []
             for row in rows:
                 if self._rights.may_read(given.caller, subject_of(row)):
                     readable.append(row)
+                if len(readable) == limit:
+                    break
                 yield _ACL_COST
             return readable
 

@@ -1,6 +1,7 @@
 """The registry's state in memory, which is built from the records of `_schemas`."""
 
 from collections.abc import Iterator
+from operator import attrgetter
 from typing import Final
 
 from automq_broker.schema_registry.store import records
@@ -197,7 +198,7 @@ class State:
 
     def by_id(self, schema_id: int | None) -> list[Version]:
         """Return the versions with this id, the live ones first."""
-        return sorted(self._by_id.get(schema_id or 0, ()), key=lambda each: each.is_deleted)
+        return sorted(self._by_id.get(schema_id or 0, ()), key=attrgetter("is_deleted"))
 
     def by_guid(self, guid: str) -> list[Version]:
         """Return the versions whose schema has this GUID, the live ones first."""
