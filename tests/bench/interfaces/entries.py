@@ -3,10 +3,11 @@
 from base64 import b64encode
 from collections.abc import Callable
 from typing import Any
-from uuid import uuid4
+from uuid import NAMESPACE_URL, uuid4, uuid5
 
 from large.large_broker import until
 
+from bench.cluster import TOKEN
 from bench.interfaces.entry import Step, change, change_all, read, read_all
 from bench.interfaces.site import FORMATS, Site, commit, create_topics, delete_topics, lines, write
 from bench.rows.schema_registry import revision
@@ -39,7 +40,7 @@ def _note(**functions: Callable[[Site], Any]) -> Step:
 
 
 def _ids(site: Site) -> list[str]:
-    return site.values.setdefault("ids", [str(uuid4()) for _ in range(site.sizes["few"])])  # type: ignore[no-any-return]
+    return [str(uuid5(NAMESPACE_URL, each)) for each in site.names("applied", "few")]
 
 
 def _managed_users(site: Site) -> dict[str, Any]:
@@ -105,9 +106,8 @@ def _second_broker(site: Site) -> dict[str, Any]:
 
 def _kill_second_broker(site: Site) -> None:
     """Start broker 2, and kill it while its WAL has records of a topic that only it leads."""
-    if site.second.process is None or not site.second.process.is_running:
-        site.second.settings |= {"s3.wal.upload.threshold": "-1", "s3.wal.upload.interval.ms": "600000"}
-        site.second.start()
+    site.second.settings |= {"s3.wal.upload.threshold": "-1", "s3.wal.upload.interval.ms": "600000"}
+    site.second.start()
     site.cluster.make_topic(name := f"unsaved-{uuid4()}", [2] * site.sizes["wide"])
     write(
         site.second, ((name, n % site.sizes["wide"], each) for n, each in enumerate(lines(site.sizes["records"] // 4)))
@@ -128,9 +128,10 @@ PARTS: dict[str, list[Step]] = {
         *map(read_all, ("GET /v1/partitions", "automq cluster status", "automq cluster brokers", "automq cost")),
         *(read_all(f"console cluster {view}") for view in ("overview", "sizes", "dry-run", "cost")),
         read("console broker-configs", body={"node_id": 1}),
-        change("console login", body={"token": "a-token-of-the-benchmark"}),
+        change("console login", body={"token": TOKEN}),
         change("console logout"),
-        change("POST /v1/configs", body={"set": {"log.retention.ms": "999999999"}}),
+        # Every topic inherits this config.
+        change_all("POST /v1/configs", body={"set": {"log.retention.ms": "999999999"}}),
         change("POST /v1/features", body={"levels": {"link.version": 1}}),
         change("automq cluster finish-upgrade --yes"),
         change("POST /v1/scaling", body={"brokers_before": 1, "brokers_after": 2, "reason": "more load"}),
@@ -296,7 +297,8 @@ PARTS: dict[str, list[Step]] = {
         _link_follows,
         change("automq link move-group old linked2-reader"),
         change("automq link return old linked2-reader"),
-        change("automq link promote old linked2 --producers-stopped", also=("promote-link",)),
+        # A promotion checks every group of the source.
+        change_all("automq link promote old linked2 --producers-stopped", also=("promote-link",)),
         change("automq link abort old"),
         change_all("automq link failover old --all --accept-loss", also=("failover-link",)),
         change_all("automq link delete old"),

@@ -99,8 +99,8 @@ def _commands(name: str, command: click.Command) -> Iterator[str]:
 
 def _command_of(words: list[str]) -> tuple[str, click.Command]:
     """Return the name and the definition of the command that a command line runs."""
-    names, command = ["automq"], automq
-    found: click.Command | None = command
+    names = ["automq"]
+    found: click.Command | None = automq
     while isinstance(found, click.Group):
         names.append(words[len(names) - 1])
         found = found.get_command(click.Context(found), names[-1])
