@@ -1,15 +1,17 @@
 """Two costs that must not grow with what is beside the job: a deletion beside a full trash, and `verify` with damage."""
 
-import shutil
-import time
+import asyncio
 from contextlib import ExitStack, closing
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 
 from automq_broker.adapters.process.event_loop import raise_open_files_limit
-from automq_broker.wire.records import Record, encode_batch
-from fakes.processes.child_process import wait_until
-from large.large_broker import Client, errors, until
+from automq_broker.objects.keys import DATA_PREFIX
+from fakes.engine.engine_world import ENGINE_CONFIG, World
+from fakes.virtual_time import run_virtual
+from large.large_broker import Client
+from unit_broker.engine.cleaner.cleaner_support import opened, put
 
 from bench.comparison import Figures, Rounds, bucket_in_memory, interleave, new_broker, ratio_row, running
 from bench.interfaces.meter import cpu_ms_of, run_command, wait_idle
@@ -21,7 +23,7 @@ from bench.outcome import Demand, Row
 
 _GROUPS, _DELETIONS = 10, 100
 _SMALL_WAL = {"s3.wal.capacity": str(64 << 20)}
-_PARTITIONS = 10
+_PARTITIONS = 100
 
 
 def full_trash(bench: Bench) -> list[Row]:
@@ -59,38 +61,30 @@ def full_trash(bench: Bench) -> list[Row]:
 
 
 def damaged_objects(bench: Bench) -> list[Row]:
-    """The CPU time of `automq verify`, without its start, for 2 000 and 1 000 objects. Every second one is damaged.
-
-    Each object has ranges of ten partitions.
-    """
-    objects = scaled(bench, 1000)
+    """The CPU time of `automq verify`, without its start, for 6 000 and 3 000 objects. Every second one is damaged."""
+    uploads, rounds = scaled(bench, 30), Rounds(all=[], half=[])
     with bucket_in_memory() as memory:
-        with (
-            running(new_broker(bench, str(memory / "live"), _SMALL_WAL | {"s3.wal.upload.threshold": "1"})) as lane,
-            closing(Client(lane.server.port, set())) as client,
-        ):
-            create_topics(client, ["t"], _PARTITIONS)
-            for name in ("half", "all"):
-                for _ in range(objects):
-                    _upload_one_object(client, lane)
-                wait_idle(lane.process.pid)
-                _damage(shutil.copytree(memory / "live", memory / name))
-        rounds: Rounds = {"all": [], "half": []}
+        run_virtual(_write_damaged_buckets([memory / "half", memory / "all"], uploads))
         for name in [*rounds] * bench.rounds:
             usage = run_command(["verify", "--bucket", str(memory / name)], memory / "output", exit_code=1)
             rounds[name].append({"cpu_ms": usage.cpu_ms})
-    figure = f"CPU of verify, with {objects} damaged objects / with half as many"
+    figure = f"CPU of verify, with {uploads * _PARTITIONS} damaged objects / with half as many"
     return [ratio_row(figure, "ms", rounds, "cpu_ms", Demand(must=2.5, aim=2, is_least=False))]
 
 
-def _upload_one_object(client: Client, lane: Lane) -> None:
-    batch = bytes(encode_batch([Record(timestamp=int(time.time() * 1000), key=None, value=b"v")]))
-    data = [{"name": "t", "partition_data": [{"index": index, "records": batch} for index in range(_PARTITIONS)]}]
-    until(lambda: not errors(client.ask("Produce", 11, acks=-1, timeout_ms=60_000, topic_data=data)))
-    wait_until(lambda: not lane.server.status()["wal"]["waiting_for_upload_bytes"], 60, "the upload", every_s=0.002)
+async def _write_damaged_buckets(directories: list[Path], uploads: int) -> None:
+    """Upload one object per partition so many times before each copy of the bucket, whose footers are then damaged.
 
-
-def _damage(bucket: Path) -> None:
-    """Overwrite the end of the footer of every second data object."""
-    for file in sorted(bucket.glob("data/*/*"))[::2]:
-        file.write_bytes(file.read_bytes()[:-8] + bytes(8))
+    The engine runs on virtual time, because a real broker makes only five uploads a second.
+    """
+    world = World()
+    async with world.life(config=replace(ENGINE_CONFIG, split_size_bytes=1)) as life:
+        partitions = await opened(life, _PARTITIONS)
+        for directory in directories:
+            for _ in range(uploads):
+                await asyncio.gather(*(put(life, each, {b"key": b"value"}) for each in partitions))
+                await life.running.engine.uploader.upload_all()
+            damaged = set(world.store.keys(DATA_PREFIX)[::2])
+            for key, stored in world.store.objects.items():
+                (directory / key).parent.mkdir(parents=True, exist_ok=True)
+                (directory / key).write_bytes(stored.data[:-8] + bytes(8) if key in damaged else stored.data)
