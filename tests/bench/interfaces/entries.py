@@ -309,7 +309,7 @@ PARTS: dict[str, list[Step]] = {
     "brokers": [
         lambda site: site.second.start(),
         change_all("automq cluster rebalance", also=("balance",)),
-        Site.settle,
+        lambda site: site.cluster.make_topic("moved", [2] * site.sizes["wide"]),
         change_all("automq cluster drain 2 --wait", also=("drain",)),
         change("automq cluster drain 2 --cancel"),
         lambda site: site.second.stop(),
