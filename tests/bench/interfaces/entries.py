@@ -325,7 +325,8 @@ PARTS: dict[str, list[Step]] = {
         change_all("automq cluster accept-wal-loss 2 --yes", also=("accept-wal-loss",)),
         lambda site: create_topics(site.kafka, ["recovered"]),
         change_all(f"automq wal export {_SECOND} --to-topic recovered"),
-        change("automq cluster forget 2", also=("forget",)),
+        # Brokers check the durability of all their partitions when the set of brokers changes.
+        change_all("automq cluster forget 2", also=("forget",)),
     ],
 }
 # fmt: on
