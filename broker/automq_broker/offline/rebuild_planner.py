@@ -9,6 +9,7 @@ uploaded. A stream that belongs to no known partition becomes a topic of its own
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property
 from itertools import pairwise
 from uuid import UUID
 
@@ -108,8 +109,9 @@ class _Planner:
         self._take_older_topics()
         self._take_found_topics()
         self._add_transactions_topic()
+        taken = {stream_id for each in self._topics.values() for stream_id in each.streams.values()}
         for topic in self._topics.values():
-            self._fill_partitions(topic)
+            self._fill_partitions(topic, taken)
         self._take_unnamed_tails()
         self._suspend_cleanup()
         self._keep_trash()
@@ -174,6 +176,7 @@ class _Planner:
         """
         known = {key: topic for topic in self._topics.values() for key in topic.streams.values()}
         made_again = {each.topic_id: known[key] for key, each in self._found.items() if key in known}
+        by_name = {topic.name: topic for topic in self._topics.values()}
         for stream in sorted(self._found.values(), key=lambda one: one.stream_id):
             if stream.stream_id in known:
                 continue
@@ -184,8 +187,9 @@ class _Planner:
                 continue
             topic = self._topics.get(stream.topic_id) or made_again.get(stream.topic_id)
             if topic is None:
-                self._remove_topic_of_same_name(stream)
-                topic = self._topics[stream.topic_id] = PlannedTopic(
+                if stream.topic in by_name:
+                    self._remove_replaced(by_name[stream.topic])
+                topic = by_name[stream.topic] = self._topics[stream.topic_id] = PlannedTopic(
                     topic_id=stream.topic_id,
                     name=stream.topic,
                     is_internal=stream.topic in INTERNAL_TOPICS,
@@ -208,17 +212,15 @@ class _Planner:
     def _was_given(self, stream_id: int) -> bool:
         return self._older is not None and stream_id < self._older.next_stream_id
 
-    def _remove_topic_of_same_name(self, stream: RescuedStream) -> None:
-        """Remove a topic that has the stream's topic name but another id.
+    def _remove_replaced(self, topic: PlannedTopic) -> None:
+        """Remove a topic whose name a stream has with another id. One of the two was deleted or lost, and then recreated."""
+        del self._topics[topic.topic_id]
+        self._notes.append(f"topic {topic.name} of id {topic.topic_id} is replaced by another topic of that name")
 
-        One of the two was deleted or lost, and then recreated.
-        """
-        for topic in [each for each in self._topics.values() if each.name == stream.topic]:
-            del self._topics[topic.topic_id]
-            self._notes.append(f"topic {topic.name} of id {topic.topic_id} is replaced by another topic of that name")
-
-    def _fill_partitions(self, topic: PlannedTopic) -> None:
+    def _fill_partitions(self, topic: PlannedTopic, used: set[StreamId]) -> None:
         """Add the partitions that have no uploaded records, as far as the other partitions imply them.
+
+        `used` has the stream ids of all topics, and gets the new ones.
 
         SAFETY: an internal topic's partition count comes from the older metadata if possible. Another count would map
         groups to other partitions.
@@ -231,7 +233,6 @@ class _Planner:
                 f"objects do not know how many partitions {topic.name} had; unless it was {count}, its coordinators "
                 f"will not find their state: rescue with --set {PARTITIONS_SETTINGS[topic.name]}=N"
             )
-        used = {stream_id for each in self._topics.values() for stream_id in each.streams.values()}
         missing = [partition for partition in range(count) if partition not in topic.streams]
         for partition in missing:
             topic.streams[partition] = self._likely_stream(topic, partition, used)
@@ -384,8 +385,10 @@ class _Planner:
         if older is not None and self._older is not None and (found is None or older.epoch >= found.stream_epoch):
             stream = self._older.streams[older.stream_id]
             return NodeId(stream.owner if stream.is_open else stream.assigned)
-        if found is not None:
-            return found.node_id
+        return self._usual_writer if found is None else found.node_id
+
+    @cached_property
+    def _usual_writer(self) -> NodeId:
         writers = Counter(stream.node_id for stream in self._found.values())
         return writers.most_common(1)[0][0] if writers else self._node_id
 

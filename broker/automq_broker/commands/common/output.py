@@ -153,7 +153,9 @@ def _print_long_table(title: str, columns: Sequence[str], rows: Sequence[Sequenc
 
     head = [name.rstrip() for name in columns]
     widths = [max(map(width_of, column)) for column in zip_longest(head, *rows, fillvalue="")]
-    rule = ("─" if (sys.stdout.encoding or "utf-8").lower().startswith("utf") else "-") * (sum(widths) + 3 * (len(widths) - 1))
+    rule = ("─" if (sys.stdout.encoding or "utf-8").lower().startswith("utf") else "-") * (
+        sum(widths) + 3 * (len(widths) - 1)
+    )
     click.echo("\n".join([*filter(None, [printable(title)]), line(head), rule, *map(line, rows), ""]))
 
 
