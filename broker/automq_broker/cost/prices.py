@@ -45,7 +45,7 @@ class Prices:
     read_gb_cpu: Term = given("read_gb_cpu", capacity.CPU_S_PER_READ_GB, "s", _MEASURED)
     tls_gb_factor: Term = given("tls_gb_factor", 1.67, "", "CPU per GB with TLS, SCRAM and ACLs; row produce_secured")
     tls_batch_cpu: Term = given(
-        "tls_batch_cpu", 3.1, "µs", "added for each batch in or out; fitted to row java_secured"
+        "tls_batch_cpu", 1.1, "µs", "added for each batch in or out; fitted to row java_secured"
     )
     cpu_factor: Term = given("cpu_factor", 1, "", "CPU time relative to the compiled broker on an AMD EPYC")
     server_side_copy: Term = given("server_side_copy", 1, "", "S3 has UploadPartCopy; 0 for Azure, GCS and MinIO")
