@@ -5,6 +5,7 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from confluent_kafka import Producer
 from fakes.processes import forked
 from hypothesis import given
 from hypothesis import strategies as st
+from kafka import KafkaProducer
 
 
 @pytest.fixture(scope="module")
@@ -66,6 +68,28 @@ def test_the_summary_leaves_out_the_records_that_the_broker_refuses(shell: Shell
     options = ("--key-separator", ":", "--acks", "1", "--json", "--command-config", properties)
     ended = shell("produce", "small", *options, text=f"a:1\nb:{'x' * 1000}\nc:22\n")
     assert (ended.code, ended.json["records"], ended.json["bytes"], ended.json["failed"]) == (1, 2, 5, 1)
+
+
+def test_a_partition_that_does_not_exist_is_named_after_the_summary(shell: Shell) -> None:
+    assert shell("topic", "create", "narrow").code == 0
+    ended = shell("produce", "narrow", "--partition", 9, "--json", text="a\nb\n")
+    assert (ended.code, ended.json["records"]) == (1, 0)
+    assert "topic narrow has no partition 9" in ended.err
+
+
+class _Latin1(str):
+    def encode(self, *_: object) -> bytes:
+        return super().encode("latin-1")
+
+
+def test_a_header_name_that_is_not_utf_8_hides_only_its_records_headers(shell: Shell) -> None:
+    assert shell("produce", "latin", "--partition", 0, text="good\n" * 500).code == 0
+    with closing(KafkaProducer(bootstrap_servers=shell.bootstrap)) as producer:
+        producer.send("latin", b"odd", partition=0, headers=[(_Latin1("größe"), b"x")]).get(30)
+    reading = ("consume", "latin", "--from-beginning", "--until-end")
+    assert shell(*reading, "--with", "headers").out == "\tgood\n" * 500 + "(a header name is not UTF-8)\todd\n"
+    records = map(json.loads, shell(*reading, "--format", "json").out.splitlines())
+    assert [each["headers"] for each in records] == [*[[]] * 500, None]
 
 
 def test_each_run_of_a_group_continues_exactly_where_the_last_one_ended(shell: Shell) -> None:

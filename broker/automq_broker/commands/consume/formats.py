@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from automq_broker.commands.common.output import printable_json, time_text
 from automq_broker.contract.terminal import printable
+from automq_broker.kernel.message_headers import headers_of
 
 Format = Callable[[Sequence[Any]], bytes]
 """Returns one line for each of one or more records."""
@@ -27,7 +28,7 @@ _CELLS: Final[dict[str, Callable[[Sequence[Any]], Iterable[bytes]]]] = {
     "offset": lambda records: [b"%d" % each.offset() for each in records],
     "timestamp": lambda records: [_time_cell(each.timestamp()[1]) for each in records],
     "key": lambda records: [each.key() or b"" for each in records],
-    "headers": lambda records: [_headers_cell(each.headers() or ()) for each in records],
+    "headers": lambda records: map(_headers_cell, map(headers_of, records)),
 }
 COLUMNS: Final = tuple(_CELLS)
 _TIMESTAMP_TYPES: Final = {1: '"CreateTime"', 2: '"LogAppendTime"'}
@@ -48,18 +49,21 @@ def json_lines(records: Sequence[Any], is_terminal: bool) -> bytes:
     lines = []
     for each in records:
         kind, timestamp_ms = each.timestamp()
-        headers = each.headers()
+        headers = headers_of(each)
         lines.append(
             f'{{"topic": {topic}, "partition": {each.partition()}, "offset": {each.offset()}, '
             f'"timestamp": {timestamp_ms}, "timestamp_type": {_TIMESTAMP_TYPES.get(kind, "null")}, '
             f"{_json_field('key', each.key())}, {_json_field('value', each.value())}, "
-            f'"headers": [{_json_headers(headers) if headers else ""}]}}\n'
+            f'"headers": {"[]" if headers == [] else _json_headers(headers)}}}\n'
         )
     return "".join(map(printable_json, lines) if is_terminal else lines).encode()
 
 
-def _json_headers(headers: Iterable[tuple[str, bytes | None]]) -> str:
-    return ", ".join([f'{{"name": {encode_basestring(name)}, {_json_field("value", data)}}}' for name, data in headers])
+def _json_headers(headers: Iterable[tuple[str, bytes | None]] | None) -> str:
+    if headers is None:
+        return "null"
+    objects = [f'{{"name": {encode_basestring(name)}, {_json_field("value", data)}}}' for name, data in headers]
+    return f"[{', '.join(objects)}]"
 
 
 def _json_field(name: str, data: bytes | None) -> str:
@@ -72,7 +76,9 @@ def _json_field(name: str, data: bytes | None) -> str:
         return f'"{name}_base64": "{base64.b64encode(data).decode()}"'
 
 
-def _headers_cell(headers: Iterable[tuple[str, bytes | None]]) -> bytes:
+def _headers_cell(headers: Iterable[tuple[str, bytes | None]] | None) -> bytes:
+    if headers is None:
+        return b"(a header name is not UTF-8)"
     return b",".join([name.encode() + b"=" + (value or b"") for name, value in headers])
 
 

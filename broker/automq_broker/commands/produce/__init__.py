@@ -58,8 +58,8 @@ def command(
 ) -> None:
     """Send each input line to a topic as a record.
 
-    Records are sent in order. A summary with the rate is printed on standard error, and so is a notice if the broker
-    creates the topic.
+    Records are sent in order, without a line's LF or CRLF or the input's byte order mark. A summary with the rate is
+    printed on standard error, and so is a notice if the broker creates the topic.
 
     Exit codes: 0 all records were acknowledged, 1 at least one was not (the summary says how many were).
     """

@@ -121,7 +121,7 @@ class Sender:
         """Wait for the records in flight, in short steps so that Ctrl-C is handled."""
         while self._serve(self._producer.flush, 0.2) > 0:
             continue
-        if self._has_unsent and not self.failed:  # the producer failed while it had no record
+        if self._has_unsent and not self.failed:  # the producer failed or refused while it had no record
             self.failed = 1
         self._ended = time.monotonic()
 
@@ -194,7 +194,9 @@ class Sender:
                     "(MSG_SIZE_TOO_LARGE): raise message.max.bytes in the --command-config file, and the topic's "
                     "max.message.bytes"
                 ) from refused
-            if code != codes._FATAL:
+            if code == codes._UNKNOWN_PARTITION:
+                self.failure = self.failure or f"topic {topic} has no partition {partition}"
+            elif code != codes._FATAL:
                 raise
         finally:
             self.records += queued

@@ -1,12 +1,12 @@
 """The column `_kafka`, which holds everything of a record except its value."""
 
 from collections.abc import Sequence
-from operator import methodcaller
 from typing import Any, Final, Protocol
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from automq_broker.kernel.message_headers import headers_of
 from automq_broker.tables.rows.columns import SECONDS, TIMESTAMP
 
 Headers = Sequence[tuple[str, bytes | None]]
@@ -25,13 +25,6 @@ _KAFKA: Final = pa.struct(
 )
 _NO_TIMESTAMP: Final = -1
 _LAST_MS: Final = SECONDS.stop * 1000 - 1
-_UNREADABLE: Final = [(None, None)]
-"""Replaces the headers of a message if confluent-kafka cannot decode them."""
-_headers_of: Final = methodcaller("headers")
-"""For a key that is not UTF-8, confluent-kafka sets an exception and still returns a result.
-
-Once the interpreter has optimized a direct call, it no longer notices that, and the exception surfaces in later code.
-"""
 
 
 class KafkaRecord(Protocol):
@@ -48,15 +41,7 @@ class KafkaRecord(Protocol):
 
 def read_headers(records: Sequence[KafkaRecord]) -> list[Headers | None]:
     """Return the headers of each record, or None for a record that has a header key which is not UTF-8."""
-    result: list[Headers | None] = []
-    for record in records:
-        try:
-            headers: Any = _headers_of(record) or ()
-        except (SystemError, UnicodeDecodeError):
-            # SAFETY: the message has cached a list with a null pointer as the key. Using it would crash the process.
-            record.set_headers(headers := _UNREADABLE)
-        result.append(None if headers == _UNREADABLE else headers)
-    return result
+    return list(map(headers_of, records))
 
 
 def kafka_column(records: Sequence[KafkaRecord], headers: Sequence[Headers | None], schema_id: str | None) -> Any:

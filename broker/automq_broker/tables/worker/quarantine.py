@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar, Final, NamedTuple
 
+from automq_broker.kernel.message_headers import headers_of
 from automq_broker.schema_registry.registry import Registry
 from automq_broker.tables import TableVersion
 from automq_broker.tables.errors import HaltedError, UnavailableError
@@ -73,9 +74,7 @@ class RecordCopy(NamedTuple):
     @classmethod
     def of(cls, record: Any) -> "RecordCopy":
         """Copy a consumed record."""
-        from automq_broker.tables.rows.kafka_column import read_headers  # noqa: PLC0415 - only this needs pyarrow
-
-        (headers,) = read_headers([record])
+        headers = headers_of(record)
         return cls((record.partition(), record.offset(), record.timestamp(), record.key(), record.value(), headers))
 
     def partition(self) -> Any:

@@ -19,14 +19,13 @@ import sqlite3
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import IntEnum, StrEnum
-from operator import methodcaller
 from typing import Any, Final, NamedTuple
+
+from automq_broker.kernel.message_headers import headers_of
 
 _FILTER_BYTES: Final = 1 << 24
 _UNREADABLE: Final = b""
 """The digest of a record with a header name that is not UTF-8, which the client library can neither return nor send."""
-_headers_of: Final = methodcaller("headers")
-"""For such a name, the library sets an exception but returns a list. A direct call may not check that, and raise later."""
 
 _SCHEMA: Final = """
 PRAGMA journal_mode = OFF;
@@ -195,10 +194,8 @@ def _content(message: Any) -> tuple[bytes | None, bytes | None, bytes | None]:
     """Return a record's digest, headers and value."""
     if (value := message.value()) is None:
         return None, None, None
-    try:
-        headers = _headers_of(message)
-    except (SystemError, UnicodeDecodeError):
+    if (headers := headers_of(message)) is None:
         return _UNREADABLE, None, None
-    digest = hashlib.sha256(repr(headers or []).encode())
+    digest = hashlib.sha256(repr(headers).encode())
     digest.update(value)
     return digest.digest(), marshal.dumps(headers) if headers else None, value
