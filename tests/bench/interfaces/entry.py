@@ -10,6 +10,7 @@ from typing import Any
 import click
 from automq_broker.cli import automq
 from automq_broker.console.calls import SCHEMA_CALLS
+from automq_broker.contract.lazy_command import loaded
 from automq_broker.schema_registry.rest.api import _CONSTANTS, _ROUTES
 from large.routes import admin_routes, console_calls
 
@@ -94,7 +95,7 @@ def _commands(name: str, command: click.Command) -> Iterator[str]:
         return
     for each in command.list_commands(context := click.Context(command)):
         if (child := command.get_command(context, each)) is not None:
-            yield from _commands(f"{name} {each}", child)
+            yield from _commands(f"{name} {each}", loaded(child))
 
 
 def _command_of(words: list[str]) -> tuple[str, click.Command]:
@@ -103,7 +104,8 @@ def _command_of(words: list[str]) -> tuple[str, click.Command]:
     found: click.Command | None = automq
     while isinstance(found, click.Group):
         names.append(words[len(names) - 1])
-        found = found.get_command(click.Context(found), names[-1])
+        child = found.get_command(click.Context(found), names[-1])
+        found = child and loaded(child)
     assert found is not None, f"there is no command {' '.join(names)}"
     return " ".join(names), found
 

@@ -27,7 +27,7 @@ from unit_broker.engine.remote.per_object_limits_support import SOUND, WIDE, Wid
 class VirtualThreads:
     """A ThreadPoolExecutor for work that waits on virtual time."""
 
-    def __init__(self, max_workers: int, thread_name_prefix: str) -> None:
+    def __init__(self, max_workers: int, thread_name_prefix: str, initializer: object = None) -> None:
         self._free = asyncio.Semaphore(max_workers)
         self._tasks: set[asyncio.Task[None]] = set()
 
