@@ -311,7 +311,8 @@ PARTS: dict[str, list[Step]] = {
         change_all("automq cluster rebalance", also=("balance",)),
         lambda site: site.cluster.make_topic("moved", [2] * site.sizes["wide"]),
         change_all("automq cluster drain 2 --wait", also=("drain",)),
-        change("automq cluster drain 2 --cancel"),
+        # The cancellation lets the balancer move partitions back.
+        change_all("automq cluster drain 2 --cancel"),
         lambda site: site.second.stop(),
         _kill_second_broker,
         read_all(f"automq wal inspect {_SECOND} --records"),
