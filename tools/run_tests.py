@@ -18,7 +18,7 @@ A busy machine can break deadlines on a real clock. If up to three tests of a su
 alone, after all suites have ended. Those that then pass are listed as flaky. No other suite gets a second run.
 
 With `--start-until`, the suites marked `always` run first and whole. The other tests start only until that time. The commit
-chooses the order of their suites and each suite's first file, so on a slow machine every test gets its turn.
+chooses the order of their suites and each suite's first file, so a slow machine runs other tests for each commit.
 """
 
 import argparse

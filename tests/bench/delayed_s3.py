@@ -218,7 +218,7 @@ def delayed_s3(directory: Path) -> Iterator[Callable[[str], str]]:
     try:
         server.wait_ready(is_listening, 30)
         if pinning.is_pinned():
-            pinning.give_way(server.pid)
+            pinning.lower_priority(server.pid)
         query = urlencode({"endpoint": f"http://127.0.0.1:{port}", "region": "us-east-1", "pathStyle": "true"})
         yield lambda prefix: f"s3://bench/{prefix}?{query}"
     finally:

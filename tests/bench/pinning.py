@@ -48,7 +48,7 @@ def pin_broker(pid: int) -> None:
         _move(pid, _BROKER)
 
 
-def give_way(pid: int) -> None:
+def lower_priority(pid: int) -> None:
     """Let the clients go before this server, which for users runs on another machine than they do."""
     with suppress(FileNotFoundError):  # Linux divides a CPU among sessions first, if it was built to
         if os.getsid(pid) != os.getsid(0):

@@ -21,7 +21,7 @@ class ThreadedBucket(ABC):
     """
 
     def __init__(self, name: str, lanes: BucketConcurrency, *, keys_per_delete: int = KEYS_MAX) -> None:
-        self._readers = ReaderThreads(f"{name}-get", lanes.readers, gives_way=lanes.readers_give_way)
+        self._readers = ReaderThreads(f"{name}-get", lanes.readers, is_low_priority=lanes.has_low_priority_readers)
         self._writers = BucketThreads(f"{name}-put", lanes.writers)
         self._controllers = BucketThreads(f"{name}-control", CONTROL_THREADS)
         self._deletions = DeletePages(

@@ -31,13 +31,13 @@ class BucketConcurrency:
     readers: int
     writers: int
     timeout_s: float
-    readers_give_way: bool = False
+    has_low_priority_readers: bool = False
 
 
 OBJECT_CONCURRENCY = BucketConcurrency(readers=40, writers=12, timeout_s=120)
 """Limits for objects of up to 128 MiB. They leave spare threads for repeated requests while other connections hang."""
 
-BROKER_CONCURRENCY = replace(OBJECT_CONCURRENCY, readers_give_way=True)
+BROKER_CONCURRENCY = replace(OBJECT_CONCURRENCY, has_low_priority_readers=True)
 """COST: a dozen GETs that end together would otherwise leave the event loop a thirteenth of its CPU while they copy."""
 
 COMMAND_CONCURRENCY = BucketConcurrency(readers=64, writers=64, timeout_s=OBJECT_CONCURRENCY.timeout_s)
@@ -95,8 +95,8 @@ class ReaderThreads:
     reserve gives each other object one GET at a time (`bucket_client.bulkhead`).
     """
 
-    def __init__(self, name: str, size: int, *, gives_way: bool = False) -> None:
-        self._pool = ThreadPoolExecutor(size + _RESERVE, name, lower_thread_priority if gives_way else None)
+    def __init__(self, name: str, size: int, *, is_low_priority: bool = False) -> None:
+        self._pool = ThreadPoolExecutor(size + _RESERVE, name, lower_thread_priority if is_low_priority else None)
         self._lane = Bulkhead(size, reserve=_RESERVE, again_s=_AGAIN_S)
 
     async def read(self, key: str, work: Callable[[], T]) -> T:

@@ -1,4 +1,4 @@
-"""The broker names the cause for which a ready request waits, and its readers of the bucket give way to the loop."""
+"""The broker names the cause for which a ready request waits, and its readers of the bucket have a low priority."""
 
 import asyncio
 import os
@@ -37,9 +37,9 @@ def test_a_wait_is_counted_for_its_cause(delay, cause):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a priority for each thread")
-@pytest.mark.parametrize(("gives_way", "added"), [(True, 15), (False, 0)])
-def test_only_the_readers_lose_priority(gives_way, added):
-    own, threads = os.nice(0), ReaderThreads("get", 1, gives_way=gives_way)
+@pytest.mark.parametrize(("is_low_priority", "added"), [(True, 15), (False, 0)])
+def test_only_the_readers_lose_priority(is_low_priority, added):
+    own, threads = os.nice(0), ReaderThreads("get", 1, is_low_priority=is_low_priority)
     assert asyncio.run(threads.read("key", lambda: os.nice(0))) == min(19, own + added)
     assert os.nice(0) == own
     threads.close()
