@@ -1,6 +1,6 @@
 """The web console's API calls that show a topic's removed records, and bring them back."""
 
-from automq_broker.console import topics
+from automq_broker.console import topic_configs
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.values import Json, TopicRequest
 from automq_broker.contract.removed_resource import CLIENT_ADVICE, PREFIX, UNDELETE, RemovedRecords, parse
@@ -8,7 +8,7 @@ from automq_broker.contract.removed_resource import CLIENT_ADVICE, PREFIX, UNDEL
 
 async def read(client: Client, topic: str) -> RemovedRecords:
     """Return a topic's removed records."""
-    return parse((row.name, row.value) for row in await topics.config_rows(client, PREFIX + topic))
+    return parse((row.name, row.value) for row in await topic_configs.config_rows(client, PREFIX + topic))
 
 
 async def describe(client: Client, request: TopicRequest) -> Json:
@@ -19,5 +19,5 @@ async def describe(client: Client, request: TopicRequest) -> Json:
 
 async def undelete(client: Client, request: TopicRequest) -> Json:
     """Bring the records back, and return what the user must know about the topic's clients."""
-    await topics.alter(client, PREFIX + request.topic, {UNDELETE: "0"})
+    await topic_configs.alter(client, PREFIX + request.topic, {UNDELETE: "0"})
     return {"advice": CLIENT_ADVICE}

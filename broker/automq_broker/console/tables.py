@@ -2,7 +2,7 @@
 
 import time
 
-from automq_broker.console import groups, topics
+from automq_broker.console import groups, topic_configs
 from automq_broker.console.kafka.client import Client, leaders
 from automq_broker.console.kafka.offsets import EARLIEST, LATEST, list_offsets
 from automq_broker.console.offset_gaps import gaps_of
@@ -17,7 +17,7 @@ from automq_broker.wire.codes import ErrorCode
 
 async def of_topic(client: Client, request: TopicRequest) -> Json:
     """Return the status of a topic's table, or null if it has none. `note` says why the user cannot see the status."""
-    rows = await topics.config_rows(client, request.topic)
+    rows = await topic_configs.config_rows(client, request.topic)
     configs = {row.name: row.value for row in rows if row.name.startswith(tables.CONFIG_PREFIX)}
     if not configs:
         return {"table": None}

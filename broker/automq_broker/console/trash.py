@@ -3,7 +3,7 @@
 from uuid import UUID
 
 from automq_broker.concurrency.time_slicer import run_sliced
-from automq_broker.console import topics
+from automq_broker.console import topic_configs
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.values import ROW_COST, Json, TopicName, TopicRequest
 from automq_broker.contract import hold_resource, trash_resource
@@ -35,7 +35,7 @@ class Restore(Trashed):
 
 async def listing(client: Client, request: Listing) -> Json:
     """List the topics in the trash that the user may describe. `retention_ms` is how long a deleted topic would stay."""
-    rows = await topics.config_rows(client, trash_resource.PREFIX + (request.topic or ""))
+    rows = await topic_configs.config_rows(client, trash_resource.PREFIX + (request.topic or ""))
 
     def described(name: str, value: str | None) -> Json | None:
         topic = trash_resource.parse_entry(name, value)
@@ -67,17 +67,17 @@ async def release(client: Client, request: TopicRequest) -> Json:
 
 async def release_effect(client: Client, request: TopicRequest) -> Json:
     """Return what the release of a topic's hold would delete, or "" if it has none."""
-    rows = await topics.config_rows(client, hold_resource.PREFIX + request.topic)
+    rows = await topic_configs.config_rows(client, hold_resource.PREFIX + request.topic)
     return {"text": " ".join(hold_resource.release_effect(TopicExpiry.model_validate_json(row.value)) for row in rows)}
 
 
 async def safeguards(client: Client, request: TopicRequest) -> Json:
     """Return whether a topic has a hold, and whether it is protected from deletion."""
-    rows = await topics.config_rows(client, request.topic, [HOLD_CONFIG, PROTECTION_CONFIG])
+    rows = await topic_configs.config_rows(client, request.topic, [HOLD_CONFIG, PROTECTION_CONFIG])
     enabled = {row.name for row in rows if (row.value or "").strip().lower() == "true"}
     return {"is_held": HOLD_CONFIG in enabled, "is_protected": PROTECTION_CONFIG in enabled}
 
 
 async def _act(client: Client, topic: str, action: str, value: str) -> Json:
-    await topics.alter(client, trash_resource.PREFIX + topic, {action: value})
+    await topic_configs.alter(client, trash_resource.PREFIX + topic, {action: value})
     return {}
