@@ -33,12 +33,16 @@ def test_promtool_accepts_the_rules(chart: Path, tmp_path: Path) -> None:
 @pytest.mark.thorough
 @pytest.mark.parametrize("chart", JOBS, ids=lambda chart: chart.name)
 def test_each_alert_fires_when_it_should_and_not_a_little_before(chart: Path, tmp_path: Path) -> None:
-    file, tests = tmp_path / "rules.yaml", tmp_path / "tests.yaml"
-    file.write_text(yaml.safe_dump({"groups": groups(chart)}))
-    found = [rule for group in groups(chart) for rule in group["rules"]]
-    written = [history(rule, CASES[rule["alert"]][what], JOBS[chart], what) for rule in found for what in HISTORIES]
-    tests.write_text(yaml.safe_dump({"rule_files": [str(file)], "evaluation_interval": "30s", "tests": written}))
-    assert "SUCCESS" in run(promtool(), "test", "rules", str(tests))
+    """Each alert has its own files, because promtool evaluates every rule of a file at every step of every history."""
+    files = []
+    for group in groups(chart):
+        for rule in group["rules"]:
+            file, tests = tmp_path / f"{rule['alert']}.yaml", tmp_path / f"{rule['alert']}-tests.yaml"
+            file.write_text(yaml.safe_dump({"groups": [group | {"rules": [rule]}]}))
+            written = [history(rule, CASES[rule["alert"]][what], JOBS[chart], what) for what in HISTORIES]
+            tests.write_text(yaml.safe_dump({"rule_files": [str(file)], "evaluation_interval": "30s", "tests": written}))
+            files.append(str(tests))
+    assert run(promtool(), "test", "rules", *files).count("SUCCESS") == len(files) > 0
 
 
 HISTORIES = ("fires", "silent")
