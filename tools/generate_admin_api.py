@@ -1,6 +1,7 @@
 """Generate docs/reference/admin-api.md from the admin API's OpenAPI document. With --check, only compare."""
 
 import json
+import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -50,12 +51,21 @@ def page() -> str:
     )
     parts += [_row(*each) for each in sorted(errors.items())]
     parts.append(TYPES)
-    parts += [_model(name, schema) for name, schema in sorted(document["components"]["schemas"].items())]
+    bodies = {_body(body) for _, _, call in calls if (body := call.get("requestBody"))}
+    bodies |= {_body(call["responses"]["200"]) for method, _, call in calls if method == "post"}
+    schemas = document["components"]["schemas"]
+    nested = set(re.findall(r'"#/components/schemas/(\w+)"', json.dumps(schemas)))
+    for name, schema in sorted(schemas.items()):
+        parts.append(_model(name, schema, is_body=_type({"$ref": name}) in bodies and name not in nested))
     return "".join(parts)
 
 
-def _model(name: str, schema: dict[str, Any]) -> str:
-    head = f"\n### {name}\n\n{schema.get('description', '')}".rstrip() + "\n\n"
+def _model(name: str, schema: dict[str, Any], *, is_body: bool) -> str:
+    """Return a type's section. That of a POST's body omits its first sentence, which repeats the call's description."""
+    text = schema.get("description", "")
+    if is_body:
+        text = re.sub(r"\A.*?\.(\s+|\Z)", "", text, flags=re.DOTALL)
+    head = f"\n### {name}\n\n{text}".rstrip() + "\n\n"
     if "properties" not in schema:
         return f"{head}Type: {_type(schema)}.\n"
     required = schema.get("required", ())

@@ -35,7 +35,9 @@ def page() -> str:
     by_module: dict[str, list[str]] = {}
     for key, served in sorted(table.items()):
         by_module.setdefault(_module(served), []).append(APIS[key].name)
-    notes = "".join(f"### {', '.join(names)}\n\n{_note(module)}\n\n" for module, names in by_module.items())
+    # A docstring's first paragraph repeats the table's row.
+    details = {", ".join(names): _note(module).partition("\n\n")[2] for module, names in by_module.items()}
+    notes = "".join(f"### {names}\n\n{text}\n\n" for names, text in details.items() if text)
     missing = ", ".join(f"{APIS[key].name} ({key})" for key in sorted(APIS) if key not in HANDLED)
     (refusing,) = {_module(served) for served in SHARE_STATE.values()}
     return (

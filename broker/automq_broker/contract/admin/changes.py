@@ -16,7 +16,7 @@ from automq_broker.contract.zones import ZONE_MAP_BYTES_MAX
 
 
 class DrainRequest(Question):
-    """A request to move all partitions off a broker and to assign it no new ones.
+    """A request to move all partitions off a broker. The broker also gets no new ones.
 
     This cordons the broker. `is_cancelled` removes the cordon.
     """
@@ -78,7 +78,7 @@ class Drained(Answer):
 
 
 class BalanceRequest(Question):
-    """A request to even out the brokers' load now by moving partitions, even if the automatic balancer is disabled."""
+    """A request to even out the brokers' load now by moving partitions. It also works if the balancer is disabled."""
 
     is_dry_run: bool = Field(default=False, description="Only report the planned moves, and why other partitions stay.")
 
@@ -122,7 +122,7 @@ class ScalingRequest(Question):
 
 
 class FeaturesRequest(Question):
-    """A request to raise cluster-wide feature levels, such as `transaction.version`, atomically.
+    """A request to raise cluster-wide feature levels, such as `transaction.version`. The change is atomic.
 
     It cannot lower a level.
     """
@@ -137,7 +137,7 @@ class Features(Answer):
 
 
 class ConfigsRequest(Question):
-    """A request to change cluster-wide dynamic configs atomically."""
+    """A request to change cluster-wide dynamic configs. The change is atomic."""
 
     set: dict[ConfigName, Annotated[str, Field(max_length=ZONE_MAP_BYTES_MAX)]] = Field(
         default={}, max_length=CONFIGS_MAX, json_schema_extra={"additionalProperties": False}

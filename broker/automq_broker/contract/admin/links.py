@@ -285,7 +285,7 @@ class LinkVerified(Answer):
 
 
 class PromoteRequest(_TopicSelection):
-    """A request to start the cut-over of topics, which are promoted together or not at all.
+    """A request to start the cut-over of topics. They are promoted together or not at all.
 
     The response does not wait for the end. Topics that are draining or promoted are left alone.
     """
@@ -304,7 +304,7 @@ class FailoverRequest(_TopicSelection):
 
 
 class ReverseRequest(Question):
-    """A request to the old primary: stop writes to these topics and make them copies of the link's source.
+    """A request to stop writes to topics and make them copies of the link's source. Send it to the old primary.
 
     The link must exist here and be paused. Repeat the request until it is done, which means that all writes have ended.
     Then promote the topics at the source, and resume the link.
