@@ -7,6 +7,7 @@
   controller's balancer runs, and `balance` decides which partitions move and why.
 - `zone_spread` says whether a topic's leaders are even across zones, for `balance`.
 - `client_zones` finds a client's zone, and `zone_traffic` counts the bytes that cross zones.
+- `user_traffic` counts each user's bytes.
 - `utilisation` turns request waiting times into a utilisation figure.
 - `cluster.authentication` authenticates brokers with the shared secret.
 

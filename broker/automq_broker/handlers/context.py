@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 from automq_broker.cluster.client_zones import ZoneResolver
+from automq_broker.cluster.user_traffic import UserTraffic
 from automq_broker.cluster.zone_traffic import Direction, ZoneTrafficMeter
 from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.controller.config import Quorum
@@ -265,6 +266,7 @@ class Services:
     zones: ZoneResolver = field(default_factory=ZoneResolver)
     relays: RelayRoutes = field(default_factory=RelayRoutes)
     coordinator_lookups: CoordinatorLookups = field(default_factory=CoordinatorLookups)
+    user_traffic: UserTraffic = field(default_factory=UserTraffic)
     zone_traffic: ZoneTrafficMeter | None = None
     """None if this broker has no broker.rack."""
     creations: dict[str, TopicCreation] = field(default_factory=dict)
@@ -331,6 +333,12 @@ class RequestContext:
         if leader is not None and (address := self.relay_address(leader.node_id)) is not None:
             return replace(leader, host=address[0], port=address[1])
         return leader
+
+    def count_fetched(self, topic: str, size_bytes: int) -> None:
+        """Count the record bytes of one topic of this response, by user and by zone."""
+        self.services.user_traffic.fetched[self.principal] += size_bytes
+        if self.services.zone_traffic is not None:
+            self.count_zone_bytes(Direction.FETCH, topic, size_bytes)
 
     def count_zone_bytes(self, direction: Direction, topic: str, size_bytes: int) -> None:
         """Count the record bytes of one topic of this request, by whether they cross a zone."""

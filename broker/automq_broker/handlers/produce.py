@@ -116,7 +116,7 @@ class _PendingResponse(Deferred):
     It resolves when the last batch is durable or rejected; with None for acks=0.
     """
 
-    __slots__ = ("context", "copied", "has_usual", "is_silent", "left", "response")
+    __slots__ = ("context", "copied", "has_usual", "is_silent", "left", "response", "topic_bytes")
 
     def __init__(self, request: ProduceRequest, context: RequestContext) -> None:
         Deferred.__init__(self)
@@ -125,6 +125,8 @@ class _PendingResponse(Deferred):
         self.response = ProduceResponse()
         self.left = 1
         """The outstanding completions: one for the request with all its fast path batches, and one for each other batch."""
+        self.topic_bytes = 0
+        """The bytes of the current topic that were passed on to be appended, and are not yet counted for the user."""
         self.has_usual = False
         self.copied: tuple[tuple[str, TopicProduceResponse], ...] = ()
         """The topics with fast path batches of copied partitions, by name."""
@@ -199,6 +201,9 @@ def _append_topics(
             rows.append(row)
             _produce(name, data, row, pending, request, answered)
             place = _append_usual(name, batches, place + 1, pending, request, answered)
+        if pending.topic_bytes and isinstance(name, str):
+            context.services.user_traffic.count_produced(context.principal, name, pending.topic_bytes)
+            pending.topic_bytes = 0
 
 
 def _when_durable(request: ProduceRequest, pending: _PendingResponse) -> _Result:
@@ -238,6 +243,7 @@ def _append_usual(
     unusual = appender.append(name, batches, first, accepted, attributes, passes)
     if unusual > first:
         pending.has_usual = True
+        pending.topic_bytes += appender.appended_bytes
         if engine.appender.copied_total != copied_before and not (pending.copied and pending.copied[-1][1] is topic):
             pending.copied += ((name, topic),)
         if unusual == len(batches) and not topic.partition_responses:
@@ -345,6 +351,7 @@ def _produce(
         if is_acks_all and _lacks_promised_copy(partition, context):
             header = checked_header(data.records, partition.log)
             context.services.engine.appender.refuse_copy(partition, header, "no other broker serves as a follower")
+        pending.topic_bytes += len(data.records)
         _append(partition, data.records, done, request, context)
     except ClientFault as fault:
         if fault.code == ErrorCode.MESSAGE_TOO_LARGE and position is not None and validated_partition is not None:

@@ -218,7 +218,7 @@ async def produced(seed):
             for each in producers.engine.open_partitions.by_stream.values()
         ]
         assert len(producers.responses) == producers.requests
-    return producers.responses, partitions, bytes(world.platter)
+    return producers.responses, (partitions, producers.context.services.user_traffic.produced), bytes(world.platter)
 
 
 @pytest.mark.thorough
@@ -329,6 +329,7 @@ async def fetched(seed, handle):
         results = await asyncio.gather(*polls)
         assert engine.waiters.waiting == 0
         sent = [each.bytes_out for each in engine.open_partitions.by_stream.values()]
+        assert context.services.user_traffic.fetched == {context.principal: sum(sent)}
     return [result[:2] for result in results], sent, sum(result[2] for result in results)
 
 

@@ -36,7 +36,6 @@ from itertools import chain
 from operator import attrgetter
 from typing import Any
 
-from automq_broker.cluster.zone_traffic import Direction
 from automq_broker.engine.fetch.limits import RequestedRange, wal_limits
 from automq_broker.engine.fetch.pending_reads import READS_S, HeldReads, PendingRead, wait_for_all
 from automq_broker.engine.partition import Partition
@@ -222,7 +221,7 @@ def _count_bytes(entries: list[PartitionFetch], context: RequestContext) -> None
             partition.bytes_out += entry.size_bytes
             topic_sizes[partition.topic] = topic_sizes.get(partition.topic, 0) + entry.size_bytes
     for topic, size in topic_sizes.items():
-        context.count_zone_bytes(Direction.FETCH, topic, size)
+        context.count_fetched(topic, size)
 
 
 def _choose_next_start(entries: list[PartitionFetch], budget: ResponseBudget, context: RequestContext) -> None:

@@ -17,7 +17,6 @@ import inspect
 from collections import OrderedDict
 from typing import Any, NamedTuple
 
-from automq_broker.cluster.zone_traffic import Direction
 from automq_broker.engine.fetch.pending_reads import (
     READS_S,
     HeldReads,
@@ -303,7 +302,7 @@ async def _fill_all(
     isolation, table = Isolation.of(request.isolation_level), context.services.engine.pending_reads
     promised = taken = own = sum(len(view) for row in rows for view in row.records)
     ends_at = asyncio.get_running_loop().time() + READS_S
-    reads: list[tuple[PartitionData, PendingRead, int]] = []
+    reads: list[tuple[PartitionData, PendingRead, int, str]] = []
     name = f"{fetch.consumer_name(context)}/replica"
     positions = [Position(each.partition.stream_id, each.requested.fetch_offset, isolation) for _, each in foreign]
     wanted = {
@@ -317,17 +316,17 @@ async def _fill_all(
             limit = planned.get(behind.partition.stream_id, max(behind.requested.partition_max_bytes, 1))
             if (share := min(limit, room - promised)) > 0:
                 promised += share
-                reads.append((row, held.start(position, share), share))
+                reads.append((row, held.start(position, share), share, behind.topic.name))
             elif own < room:
                 _postpone(row)
         context.peer.reserve(promised)
         if not taken:  # an empty response is useless, unless other partitions may have records for the next one
             until = ends_at if len(reads) == len(rows) else min(deadline, ends_at)
-            await wait_for_any([read for _, read, _ in reads], until)
+            await wait_for_any([read for _, read, _, _ in reads], until)
         # A read that an earlier fetch has waited for in vain does not delay this one.
-        awaited = [read for _, read, _ in reads if not read.is_late]
+        awaited = [read for _, read, _, _ in reads if not read.is_late]
         await wait_for_all(awaited, min(deadline, ends_at))
-        for row, read, share in reads:
+        for row, read, share, topic in reads:
             answer = table.take(read, share)
             # Leave it to the next fetch, or to the leader once the read is slower than a healthy bucket
             if answer is None:
@@ -339,8 +338,9 @@ async def _fill_all(
                     taken += answer.size_bytes
                     _fill(row, answer)
                     held.delivered(read)
+                    context.services.user_traffic.replica_fetched[topic] += answer.size_bytes
     context.peer.reserve(taken)
-    context.count_zone_bytes(Direction.FETCH, "", taken - own)  # within the zone, so the topic is not recorded
+    context.count_fetched("", taken - own)  # within the zone, so the topic is not recorded
 
 
 def _postpone(row: PartitionData) -> None:

@@ -19,7 +19,6 @@ from collections.abc import Awaitable
 from functools import partial
 from uuid import UUID
 
-from automq_broker.cluster.zone_traffic import Direction
 from automq_broker.engine.shares.sessions import CLOSES, OPENS, Attachment, ShareSession, ShareSessions
 from automq_broker.engine.shares.share_fetch import ShareFetch
 from automq_broker.handlers.authorization import Operation
@@ -156,16 +155,15 @@ async def _fetch(
             row.current_leader = current_leader(k78, key, response.node_endpoints, context)
         topics.setdefault(key.topic_id, []).append(row)
     response.responses = _records_last(topics)
-    if context.services.zone_traffic is not None:
-        _count_zone_bytes(topics, context)
+    _count_bytes(topics, context)
     return response
 
 
-def _count_zone_bytes(topics: dict[UUID, list[k78.PartitionData]], context: RequestContext) -> None:
+def _count_bytes(topics: dict[UUID, list[k78.PartitionData]], context: RequestContext) -> None:
     for topic_id, rows in topics.items():
         if size := sum(sum(map(len, row.records)) for row in rows):
             topic = context.services.metadata.state.live_topic(topic_id)
-            context.count_zone_bytes(Direction.FETCH, "" if topic is None else topic.name, size)
+            context.count_fetched("" if topic is None else topic.name, size)
 
 
 def _records_last(topics: dict[UUID, list[k78.PartitionData]]) -> list[k78.ShareFetchableTopicResponse]:

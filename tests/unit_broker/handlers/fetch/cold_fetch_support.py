@@ -5,6 +5,7 @@ import uuid
 from types import SimpleNamespace
 from typing import Any
 
+from automq_broker.cluster.user_traffic import UserTraffic
 from automq_broker.handlers.authorization import EverythingAllowed
 from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch_pacing import FetchPacer
@@ -45,6 +46,7 @@ def context_of(life: Life, *, peer: Any = None) -> RequestContext:
         authorizer=EverythingAllowed(),
         engine=life.running.engine,
         fetch_pace=FetchPacer(),
+        user_traffic=UserTraffic(),
         zone_traffic=None,
         settings=SimpleNamespace(fetch_max_bytes=1 << 30, fetch_max_wait_ms=500),
     )
