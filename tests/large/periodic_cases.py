@@ -4,6 +4,8 @@ import time
 from dataclasses import replace
 from unittest import mock
 
+from automq_broker.concurrency.time_slicer import run_sliced
+from automq_broker.contract import admin
 from automq_broker.engine.partitions.load_report import LoadReport
 from automq_broker.wire.records import Record, encode_batch
 from large.cases import covers
@@ -74,6 +76,18 @@ def erasure_in_an_object_of_all_partitions(large):
     with large.measuring(lines_max=120 * _STREAMS):
         assert large.on_loop(engine.object_eraser.erase_now) == {}
     assert engine.compactor.erasure_bytes_total
+
+
+@covers()
+def usage_of_all_topics(large):
+    _engine_after_upload(large)
+    (meter,) = [each.__self__ for each in large.pages._metrics._large_sources if each.__name__ == "named_samples"]
+    with large.measuring():
+        cost = large.call(admin.COST)
+        large.on_loop(lambda: run_sliced(meter._end_minute()))
+    prefixes = {row.name: row for row in cost.breakdown[admin.Grouping.PREFIX]}
+    assert all(prefixes[f"team{n}."].bytes_in_per_s and prefixes[f"team{n}."].stored_bytes for n in range(40))
+    assert max(each.stored_bytes for each in cost.usage.users) >= 60 * _STREAMS
 
 
 @covers()

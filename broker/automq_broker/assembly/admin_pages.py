@@ -14,6 +14,7 @@ from automq_broker.admin.api import ClusterApi
 from automq_broker.admin.broker_status import BrokerStatus, MemoryBudgets, ServingBroker
 from automq_broker.admin.cleaner_samples import cleaner_samples
 from automq_broker.admin.cost import ClusterCost
+from automq_broker.admin.cost_metrics import CostMetrics
 from automq_broker.admin.exposition import Metrics, Source, in_steps
 from automq_broker.admin.http import Request, Response, Routes, problem
 from automq_broker.admin.loop_lag import LoopLagMonitor
@@ -137,8 +138,10 @@ class AdminPages:
         """Add the metrics that clients push to /metrics."""
         self._metrics.add_large_source(lambda: in_steps(receiver.samples(self.clock.monotonic())))
 
-    def watch_usage(self, meter: UsageMeter) -> None:
-        """Add the traffic between zones to /metrics."""
+    def watch_usage(self, meter: UsageMeter, cost: CostMetrics) -> None:
+        """Add usage, cost and the traffic between zones to /metrics."""
+        self._metrics.add_large_source(meter.named_samples)
+        self._metrics.add_large_source(lambda: in_steps(cost.samples()))
         self._metrics.add_large_source(lambda: in_steps(list(meter.samples())))
 
     def watch_secrets(self, secrets: SecretFiles) -> None:

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from automq_broker.adapters.bucket.metered import MeteredBucket
 from automq_broker.adapters.prices_file import read_prices
 from automq_broker.admin.cost import ClusterCost
+from automq_broker.admin.cost_metrics import CostMetrics
 from automq_broker.admin.usage import Requests, UsageMeter
 from automq_broker.assembly.inter_broker import InterBroker
 from automq_broker.cluster_jobs.broadcast import to_any_broker
@@ -21,9 +22,9 @@ def build_cost(
     bucket: MeteredBucket,
     others: InterBroker | None,
     supervisor: Supervisor,
-    export: Callable[[UsageMeter], None],
+    export: Callable[[UsageMeter, CostMetrics], None],
 ) -> ClusterCost:
-    """Start the usage meter, pass it to `export`, and return the cost report. `others` is None for a single broker."""
+    """Start the usage meter, `export` its metrics, and return the cost report. `others` is None for a single broker."""
     engine, wal_bucket = services.engine, bucket.wal_bucket
 
     def requests() -> Requests:
@@ -33,10 +34,21 @@ def build_cost(
         return Requests(bucket.count(BILLED_AS_PUT), gets, wal_bucket.count(BILLED_AS_PUT))
 
     disk_bytes = engine.outside.device.capacity_bytes if wal_bucket is None else 0
-    meter = UsageMeter(engine.open_partitions, requests, disk_bytes, engine.outside.clock, services.zone_traffic)
-    export(meter)
+    meter = UsageMeter(
+        engine.open_partitions,
+        requests,
+        disk_bytes,
+        engine.outside.clock,
+        services.zone_traffic,
+        users=services.user_traffic,
+        metadata=engine.metadata,
+    )
     supervisor.start("usage meter", meter.run())
     if others is not None:
         others.register_handler(meter.describe, DESCRIBE_USAGE)
     send_request = to_any_broker(engine.node_id, meter.describe, None if others is None else others.request)
-    return ClusterCost(engine.metadata, send_request, lambda: read_prices(settings.node.cost_prices_file))
+    cost = ClusterCost(engine.metadata, send_request, lambda: read_prices(settings.node.cost_prices_file))
+    cost_metrics = CostMetrics(engine.node_id, engine.metadata, cost)
+    export(meter, cost_metrics)
+    supervisor.at_stop(cost_metrics.stop)
+    return cost

@@ -377,6 +377,22 @@ BALANCER_UNEVEN = _gauge(
     "goal",
 )
 
+# --- usage
+TOPIC_BYTES = _counter(
+    "automq_topic_bytes_total",
+    "Record bytes of 100 busy topics, and of (other). Directions: produce, fetch.",
+    "direction",
+    "topic",
+)
+PREFIX_BYTES = _counter("automq_prefix_bytes_total", "Record bytes by topic prefix.", "direction", "prefix")
+USER_BYTES = _counter("automq_user_bytes_total", "Record bytes by principal.", "direction", "user")
+TOPIC_STORED = _gauge("automq_topic_stored_bytes", "The cluster's storage by topic.", "topic")
+PREFIX_STORED = _gauge("automq_prefix_stored_bytes", "The cluster's storage by prefix.", "prefix")
+USER_STORED = _gauge("automq_user_stored_bytes", "The cluster's storage by principal.", "user")
+TOPIC_COST = _gauge("automq_topic_monthly_cost_dollars", "Estimated cost by topic.", "topic")
+PREFIX_COST = _gauge("automq_prefix_monthly_cost_dollars", "Estimated cost by prefix.", "prefix")
+USER_COST = _gauge("automq_user_monthly_cost_dollars", "Estimated cost by principal.", "user")
+
 # --- traffic between zones
 ZONE_BYTES = _counter(
     "automq_zone_bytes_total",

@@ -16,6 +16,7 @@ import { Subject, Subjects } from "./pages/subjects.js";
 import { Topic } from "./pages/topic.js";
 import { Topics } from "./pages/topics.js";
 import { Trash } from "./pages/trash.js";
+import { Usage } from "./pages/usage.js";
 import { User } from "./pages/user.js";
 import { Users } from "./pages/users.js";
 import { Heading, Note } from "./parts/blocks.js";
@@ -83,6 +84,7 @@ const PAGES = [
     blockedBy: "why_no_cluster",
     icon: "M4 8h16l-4-4M20 16H4l4 4",
   },
+  { path: "usage", section: "Usage", view: Usage, blockedBy: "why_no_cluster", icon: "M5 20V10M12 20V4M19 20v-7" },
   {
     path: "cost",
     section: "Cost",
