@@ -104,6 +104,14 @@ def test_only_the_tail_crosses_racks(brokers: list[BrokerProcess], consume: Any)
     assert far < 20_000 < 2_000_000 < near
 
 
+def test_a_read_replica_counts_its_bytes_for_the_topic_and_the_user(brokers: list[BrokerProcess]) -> None:
+    assert with_librdkafka(brokers[0].bootstrap) == COMMITTED
+    topic, user = re.findall(
+        r'_bytes_total\{direction="fetch",(?:topic="orders"|user="User:ANONYMOUS")\} (\S+)', brokers[1].metrics()
+    )
+    assert float(topic) == float(user) > 2_000_000
+
+
 def fetch(world: World, offset: int, rack: str = "near", epoch: int = -1, times: int = 1) -> Any:
     want = FetchPartition(partition=0, fetch_offset=offset, current_leader_epoch=epoch, partition_max_bytes=1)
     request = FetchRequest(rack_id=rack, max_bytes=1, topics=[FetchTopic(topic="orders", partitions=[want] * times)])

@@ -385,7 +385,7 @@ def test_cost_is_what_the_command_says_and_opens_to_its_formula(page: Page, up: 
     command = [sys.executable, "-m", "automq_broker", "cost", "--ingest", "250MB/s", "--fan-out", "3", "--json"]
     bills = json.loads(run(command))["bills"]
     visit(page, up, "cost")
-    expect(page.get_by_text("almost idle, so this is an example workload")).to_be_visible()
+    press(page, "Estimate a workload")
     expect(column(page, "Amazon MSK", 1)).to_have_text(["MSK Standard, tiered", "MSK Express"])
     expect(page.locator(".stats")).to_contain_text(re.compile("vs untiered Kafka.*vs tiered Kafka"))
     press(page, "This cluster")
@@ -461,6 +461,7 @@ def test_every_page_is_accessible_and_fits_the_screen(page: Page, up: UpProcess,
         "activity": "Activity log",
         "broker?name=2": "broker.rack",
         "users": "No users yet.",
+        "usage": "Share of cost",
         "cost": "Assumptions",
         "runbook?name=AutoMQBrokerDown": "AutoMQFencingPending",
     }

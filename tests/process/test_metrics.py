@@ -86,6 +86,9 @@ WITH_ZONES = {metric.name for metric in METRICS if metric.name.startswith(("auto
 
 RARE = {
     "automq_group_adjusted_offset": "after a lost WAL: clients/test_wal_loss_gap.py",
+    "automq_topic_stored_bytes": "in the next minute's cost report: unit_broker/admin/test_usage.py",
+    "automq_prefix_stored_bytes": "the same",
+    "automq_user_stored_bytes": "the same",
     "automq_client_gauge": "with a subscription: clients/test_client_metrics.py",
     "automq_client_counter_total": "the same",
     "automq_client_pushes_refused_total": "the same",

@@ -359,4 +359,6 @@ def test_a_producer_that_waits_goes_direct_and_the_cost_report_names_it(tmp_path
         producer.close()
         assert (client.client_id, client.zone, client.direction) == ("billing&automq_az=a-0", "a", "produce")
         assert "enable.idempotence" in client.advice
+        (user,) = zones.api().send_request(admin.COST, admin.Cost).usage.users
+        assert (user.name, user.bytes_in_per_s > 0) == ("User:ANONYMOUS", True)
         assert zones.relays[0].metric("automq_relay_bytes_total", "limited") > 0

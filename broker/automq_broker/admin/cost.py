@@ -8,7 +8,9 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from automq_broker.admin.topic_prefixes import TopicPrefixes
 from automq_broker.admin.usage import WINDOW_MS
+from automq_broker.admin.usage_counts import largest
 from automq_broker.admin.zone_usage import zone_traffic
 from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
 from automq_broker.contract import admin
@@ -32,8 +34,8 @@ _TIMEOUT_S = 3.0
 _WINDOWS_DIFFER_MS = 60_000
 _ROW_COST = 3
 _POLICY_COST = 15
-_TOPICS_MAX = admin.PAGE_ROWS_MAX // 2
-"""The report lists this many of the busiest topics, and as many of the largest."""
+_NAMES_MAX = admin.PAGE_ROWS_MAX // 2
+"""The report lists this many of the busiest topics, prefixes and users, and as many of the largest."""
 
 
 class ClusterCost:
@@ -45,17 +47,21 @@ class ClusterCost:
         self._prices = prices
 
     async def report(self) -> admin.Cost:
-        """Return the cost of the current usage. Raises Refused if the prices file cannot be read."""
+        """Return the cost of the current usage. Raises Refused if the prices file cannot be read.
+
+        A broker that has failed or is recovering still counts as a machine, and its usage counts as missing.
+        """
         prices = self._prices()
-        nodes = [node for node in self._metadata.state.nodes.values() if node.status is NodeStatus.ACTIVE]
-        answers = await self._query_all([node.node_id for node in nodes], WINDOW_MS)
+        nodes = [node for node in self._metadata.state.nodes.values() if node.is_member]
+        answers = await self._query_all([node.node_id for node in nodes if node.status is NodeStatus.ACTIVE], WINDOW_MS)
         windows = [response.window_ms for response in answers.values()]
         if windows and max(windows) - min(windows) > _WINDOWS_DIFFER_MS:
             # Traffic that a new broker took over would count twice: in its own mean, and in the others' longer windows.
             answers = await self._query_all(list(answers), min(windows))
         pinned = await run_sliced(pinned_bytes(self._metadata.state))
         copied = await run_sliced(_copied(self._metadata.state, nodes, answers))
-        usage = await run_sliced(_usage(nodes, answers, *await self._stored(), pinned.total, copied))
+        prefixes = TopicPrefixes(self._metadata.state)
+        usage = await run_sliced(_usage(nodes, answers, *await self._stored(), pinned.total, copied, prefixes))
         return await run_sliced(report.of_cluster_in_steps(usage, prices))
 
     async def estimate(self, load: Workload) -> admin.Cost:
@@ -69,9 +75,10 @@ class ClusterCost:
     async def _query_one(self, node_id: NodeId, window_ms: int) -> DescribeUsageResponse | None:
         try:
             async with asyncio.timeout(_TIMEOUT_S):
-                return await self._send_request(node_id, DescribeUsageRequest(window_ms=window_ms))
+                response = await self._send_request(node_id, DescribeUsageRequest(window_ms=window_ms))
         except (PeerUnavailable, PeerDenied, TimeoutError):
             return None
+        return response if response.has_named_traffic else None  # the last release counts no prefixes or users
 
     async def _stored(self) -> tuple[Counter[str], int]:
         """Return the stored bytes by topic, and those of the trash. This sums every range, so it works in slices."""
@@ -97,6 +104,8 @@ class _Copied:
     total: float = 0.0
     crossing: float = 0.0
     crossing_by_topic: defaultdict[str, float] = field(default_factory=lambda: defaultdict(float))
+    crossing_leaders: set[NodeId] = field(default_factory=set)
+    """The brokers whose copies cross zones."""
 
     def usage(self) -> admin.CopyUsage | None:
         """Return the totals, or None if nothing is copied."""
@@ -108,7 +117,8 @@ class _Copied:
 def _copied(state: State, nodes: Sequence[NodeRow], answers: Mapping[NodeId, DescribeUsageResponse]) -> Steps[_Copied]:
     """Derive the copies from each leader's ingest by topic, and from the topics' configs and its follower as they are now.
 
-    A broker names only its busiest topics. The rest of its ingest is assumed to have the same share of copies.
+    A broker names only its busiest topics. Until it has counted copies, the rest of its ingest is assumed to have the
+    same share of them.
     """
     policy, found = Policy(state), _Copied(features.has_copies(state))
     for node in nodes:
@@ -125,9 +135,11 @@ def _copied(state: State, nodes: Sequence[NodeRow], answers: Mapping[NodeId, Des
                 copied += topic.bytes_in
                 found.crossing_by_topic[topic.name] += topic.bytes_in * 1000 / response.window_ms if is_crossing else 0
             yield _POLICY_COST
-        per_s = response.bytes_in * copied / named * 1000 / response.window_ms if copied else 0
+        per_s = (response.copied_bytes or response.bytes_in * copied / max(1, named)) * 1000 / response.window_ms
         found.total += per_s
-        found.crossing += per_s if is_crossing else 0
+        if is_crossing:
+            found.crossing += per_s
+            found.crossing_leaders.add(node.node_id)
     return found
 
 
@@ -138,8 +150,13 @@ def _usage(
     trash_bytes: int,
     pinned: int,
     copied: _Copied,
+    prefixes: TopicPrefixes,
 ) -> Steps[admin.Usage]:
     reported = answers.values()
+    stored_by_prefix: Counter[str] = Counter()
+    for topic, size in stored.items():
+        stored_by_prefix[prefixes.of(topic)] += size
+        yield _ROW_COST
 
     def per_s(count: Callable[[DescribeUsageResponse], int], of: Iterable[DescribeUsageResponse] = reported) -> float:
         return float(sum(count(response) * 1000 / response.window_ms for response in of))
@@ -162,6 +179,8 @@ def _usage(
         wal_disk_bytes=disk_bytes,
         wal_puts_per_s=per_s(lambda response: response.wal_puts) if in_bucket else None,
         topics=tuple((yield from _topics(reported, stored, copied))),
+        prefixes=tuple((yield from _named(admin.Grouping.PREFIX, answers, stored_by_prefix, copied))),
+        users=tuple((yield from _named(admin.Grouping.USER, answers, Counter(), copied))),
         zone_traffic=zone_traffic(reported, (node.rack for node in nodes if node.rack)),
         regional_pool=pool if in_bucket and disk_bytes else None,
         copies=copied.usage(),
@@ -180,8 +199,6 @@ def _topics(
             bytes_out[topic.name] += topic.bytes_out * 1000 / response.window_ms
             yield _ROW_COST
     traffic = dict((yield from mapped(lambda name: (name, bytes_in[name] + bytes_out[name]), stored, 1)))
-    busiest = sorted(traffic, key=traffic.__getitem__, reverse=True)[:_TOPICS_MAX]
-    largest = sorted(stored, key=stored.__getitem__, reverse=True)[:_TOPICS_MAX]
 
     def usage_of(name: str) -> admin.TopicUsage:
         return admin.TopicUsage(
@@ -192,4 +209,38 @@ def _topics(
             cross_zone_copy_bytes_per_s=copied.crossing_by_topic[name],
         )
 
-    return (yield from mapped(usage_of, sorted({*busiest, *largest}), _ROW_COST))
+    return (yield from mapped(usage_of, _listed(traffic, stored), _ROW_COST))
+
+
+def _named(
+    grouping: admin.Grouping, answers: Mapping[NodeId, DescribeUsageResponse], stored: Counter[str], copied: _Copied
+) -> Steps[list[admin.NamedUsage]]:
+    """Return the usage of the busiest and largest prefixes or users. The brokers' stored bytes are added to `stored`."""
+    bytes_in: defaultdict[str, float] = defaultdict(float)
+    bytes_out: defaultdict[str, float] = defaultdict(float)
+    crossing: defaultdict[str, float] = defaultdict(float)
+    for node_id, response in answers.items():
+        per_s = 1000 / response.window_ms
+        for row in response.named:
+            if row.grouping == grouping:
+                bytes_in[row.name] += row.bytes_in * per_s
+                bytes_out[row.name] += row.bytes_out * per_s
+                crossing[row.name] += row.copied_bytes * per_s if node_id in copied.crossing_leaders else 0
+                stored[row.name] += row.stored_bytes
+            yield _ROW_COST
+    traffic = dict((yield from mapped(lambda name: (name, bytes_in[name] + bytes_out[name]), stored, 1)))
+
+    def usage_of(name: str) -> admin.NamedUsage:
+        return admin.NamedUsage(
+            name=name,
+            bytes_in_per_s=bytes_in[name],
+            bytes_out_per_s=bytes_out[name],
+            stored_bytes=stored[name],
+            cross_zone_copy_bytes_per_s=crossing[name],
+        )
+
+    return (yield from mapped(usage_of, _listed(traffic, stored), _ROW_COST))
+
+
+def _listed(traffic: Mapping[str, float], stored: Mapping[str, int]) -> list[str]:
+    return sorted({*largest(traffic, _NAMES_MAX), *largest(stored, _NAMES_MAX)})

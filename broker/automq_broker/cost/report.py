@@ -6,8 +6,19 @@ The report also has each topic's share, the set-ups that avoid traffic between z
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from automq_broker.contract.admin import Bill, BillLine, Cost, CostCategory, Figure, TopicCost, TopicUsage, Usage
-from automq_broker.cost import automq, break_even, copies, kafka, line_items, msk, relay, zones
+from automq_broker.contract.admin import (
+    Bill,
+    BillLine,
+    Cost,
+    CostCategory,
+    Figure,
+    Grouping,
+    NamedCost,
+    TopicCost,
+    TopicUsage,
+    Usage,
+)
+from automq_broker.cost import attribution, automq, break_even, copies, kafka, line_items, msk, relay, zones
 from automq_broker.cost.claims import claims
 from automq_broker.cost.line_items import Driver, Line, System
 from automq_broker.cost.prices import Prices
@@ -72,14 +83,22 @@ def _cost(load: Workload, ours: Sequence[System], prices: Prices, usage: Usage |
     if usage is None and load.ingest.value:
         notes.insert(1, (yield from break_even.note(load, prices)))
     topics: list[TopicCost] = []
+    breakdown: dict[Grouping, tuple[NamedCost, ...]] = {}
     if usage is not None:
+        breakdown = {
+            Grouping.TOPIC: (yield from attribution.priced(usage.topics, usage, bills[0])),
+            Grouping.PREFIX: (yield from attribution.priced(usage.prefixes, usage, bills[0])),
+            Grouping.USER: (yield from attribution.priced(usage.users, usage, bills[0])),
+        }
         topics = yield from mapped(lambda topic: _topic_cost(topic, usage, systems, prices), usage.topics, _TOPIC_COST)
     first = systems[0].name
     return Cost(
         usage=usage,
+        is_complete=_is_complete(usage),
         bills=tuple(bills),
         topics=tuple(sorted(topics, key=lambda topic: (-topic.per_month[first], topic.topic))),
         unallocated_per_month=max(0.0, bills[0].per_month - sum(topic.per_month[first] for topic in topics)),
+        breakdown=breakdown,
         claims=claims(prices),
         notes=tuple(notes),
         zone_bills=tuple(zone_bills),
@@ -87,6 +106,10 @@ def _cost(load: Workload, ours: Sequence[System], prices: Prices, usage: Usage |
         zone_topics=() if traffic is None else zones.topic_costs(traffic, prices),
         zone_clients=() if traffic is None else zones.client_costs(traffic, load, prices),
     )
+
+
+def _is_complete(usage: Usage | None) -> bool:
+    return usage is None or not usage.silent_brokers
 
 
 def _zone_systems(load: Workload, prices: Prices) -> list[System]:
@@ -211,7 +234,7 @@ def _notes(load: Workload, prices: Prices, usage: Usage | None, bills: Sequence[
     elif load.zones.value > 1:
         yield "Traffic between zones is an estimate for clients that are spread evenly over the zones."
     producers, _ = line_items.clients(load.ignoring_zones(), prices)
-    if (saved := producers.dollars.value) >= 1:
+    if (saved := producers.dollars.value) >= 1 and _is_complete(usage):
         yield (
             "With rack-aware clients and with follower fetching, consumers read within their zone, and producers "
             f"cross zones because their records have keys. Without keys, rack-aware producers save another ${saved:,.0f} "

@@ -81,7 +81,9 @@ async def _quorum() -> Quorum:
 
 async def _steady_usage(node_id: int, request: DescribeUsageRequest) -> DescribeUsageResponse:
     """1 MB/s at each broker."""
-    return DescribeUsageResponse(window_ms=request.window_ms, bytes_in=1000 * request.window_ms, wal_disk_bytes=10**10)
+    return DescribeUsageResponse(
+        window_ms=request.window_ms, bytes_in=1000 * request.window_ms, wal_disk_bytes=10**10, has_named_traffic=True
+    )
 
 
 def _serve(

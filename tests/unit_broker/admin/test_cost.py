@@ -8,6 +8,7 @@ from automq_broker.admin.cost import ClusterCost
 from automq_broker.admin.usage import TOPICS_MAX, Requests, UsageMeter
 from automq_broker.admin.zone_usage import SERIES_MAX
 from automq_broker.cluster.client_zones import ZoneResolver
+from automq_broker.cluster.user_traffic import UserTraffic
 from automq_broker.cluster.zone_traffic import ROWS_MAX, Direction, ZoneTrafficMeter
 from automq_broker.commands.cost.views import show_cost
 from automq_broker.contract import metrics
@@ -24,6 +25,7 @@ class Partition:
     topic: str
     bytes_in: int = 0
     bytes_out: int = 0
+    is_copied: bool = False
 
 
 class Broker:
@@ -31,10 +33,16 @@ class Broker:
 
     def __init__(self, zone=None, disk_bytes=10**9):
         self.zones = zone and ZoneTrafficMeter(zone, ZoneResolver())
-        self.by_stream = {}
+        self.by_stream, self.by_topic = {}, {}
         self.puts = 500
         self.meter = UsageMeter(
-            self, lambda: Requests(self.puts, 0, 0 if disk_bytes else self.puts), disk_bytes, LoopClock(), self.zones
+            self,
+            lambda: Requests(self.puts, 0, 0 if disk_bytes else self.puts),
+            disk_bytes,
+            LoopClock(),
+            self.zones,
+            users=UserTraffic(),
+            metadata=MetaPort(MetaWorld()),
         )
         self.task = asyncio.ensure_future(self.meter.run())
 

@@ -102,6 +102,7 @@ def test_a_regional_share_adds_a_cluster_with_two_pools(share, capsys):
         "--ingest 1MB/s --regional-share 20% --replicated-share 90%",
         "--no-tls --json",
         "--partitions 24",
+        "--ingest 1MB/s --by user",
         "--ingest 1MB/s --partitions 0",
     ],
 )

@@ -134,6 +134,12 @@ Examples:
 @click.option(
     "--prices", "path", type=click.Path(path_type=Path), help="TOML file with your own prices and instance types."
 )
+@click.option(
+    "--by",
+    "grouping",
+    type=click.Choice([each.value for each in admin.Grouping]),
+    help="Print only this table, with all its rows.",
+)
 @click.option("--print-prices", is_flag=True, help="Print a prices file, with the source of each value.")
 @click.option("--claims", is_flag=True, help="Check the published claims about this architecture.")
 @click.option("--explain", is_flag=True, help="Show the formula, inputs and prices behind each figure.")
@@ -152,14 +158,15 @@ def command(
     regional_share: float | None,
     tls: bool,
     path: Path | None,
+    grouping: str | None,
     print_prices: bool,
     claims: bool,
     explain: bool,
 ) -> None:
     """Estimate the monthly cost, compared with Apache Kafka.
 
-    Shows dollars per month and per GB, by item and by topic, for a running cluster or for the workload given with
-    --ingest. Also compares the set-ups that avoid traffic between zones and Amazon MSK, and names the clients that
+    Shows dollars per month and per GB, by item, topic, prefix and user, for a running cluster or for the workload given
+    with --ingest. Also compares the set-ups that avoid traffic between zones and Amazon MSK, and names the clients that
     cause that traffic. For a workload, it computes the number of brokers, and the ingest below which Kafka is cheaper.
     """
     prices = read_prices(path)
@@ -171,6 +178,8 @@ def command(
         return
     if ingest is None:
         cost = _of_cluster(client, prices if path else None)
+    elif grouping is not None:
+        raise click.UsageError("--by divides the usage of a running cluster and cannot be used with --ingest")
     elif round((replicated_share or 0) + (regional_share or 0), 9) > 1:
         raise click.UsageError("--replicated-share and --regional-share are more than 100% together")
     else:
@@ -186,7 +195,10 @@ def command(
             has_tls=tls,
         )
         cost = report.of_workload(load, prices)
-    cost_views.show_cost(cost, as_json=as_json, explain=explain)
+    if grouping is None or as_json:
+        cost_views.show_cost(cost, as_json=as_json, explain=explain)
+    else:
+        cost_views.show_grouping(cost, admin.Grouping(grouping))
 
 
 def _of_cluster(client: AdminClient, prices: Prices | None) -> admin.Cost:

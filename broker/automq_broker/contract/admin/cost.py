@@ -4,10 +4,22 @@ Amounts are in dollars, a GB is 10^9 bytes, a month 730 hours.
 """
 
 from enum import StrEnum
+from typing import Final
 
 from pydantic import Field
 
 from automq_broker.contract.admin.values import Answer
+
+OTHER_NAME: Final = "(other)"
+"""The row or label value with everything that has no row or series of its own. No topic or principal has this name."""
+
+
+class Grouping(StrEnum):
+    """How usage is divided."""
+
+    TOPIC = "topic"
+    PREFIX = "prefix"
+    USER = "user"
 
 
 class CostCategory(StrEnum):
@@ -97,6 +109,26 @@ class TopicCost(TopicUsage):
     )
 
 
+class NamedUsage(Answer):
+    """The usage of a prefix or user."""
+
+    name: str
+    bytes_in_per_s: float
+    bytes_out_per_s: float
+    stored_bytes: int
+    cross_zone_copy_bytes_per_s: float
+
+
+class NamedCost(Answer):
+    """A part of the first bill."""
+
+    name: str
+    bytes_in_per_s: float
+    bytes_out_per_s: float
+    stored_bytes: int
+    per_month: float
+
+
 class ZoneRates(Answer):
     """The record bytes per second between clients and brokers in one direction, by how they travel."""
 
@@ -182,7 +214,7 @@ class Usage(Answer):
     )
     brokers: int
     silent_brokers: tuple[int, ...] = Field(
-        description="Brokers that did not respond. Their traffic and disks are not included."
+        description="Brokers that have failed or did not respond. Their traffic and disks are not included."
     )
     zones: int
     bytes_in_per_s: float
@@ -197,6 +229,8 @@ class Usage(Answer):
         description="PUT requests per second for S3 WALs. Null if all WALs are on disks."
     )
     topics: tuple[TopicUsage, ...] = Field(description="The busiest and the largest topics.")
+    prefixes: tuple[NamedUsage, ...] = ()
+    users: tuple[NamedUsage, ...] = ()
     zone_traffic: ZoneTraffic | None = Field(default=None, description="Null if no broker has a broker.rack.")
     regional_pool: PoolUsage | None = Field(
         default=None, description="The brokers with a WAL in the bucket. Null unless other brokers have a WAL on disk."
@@ -221,10 +255,14 @@ class Cost(Answer):
     """
 
     usage: Usage | None = Field(description="Measured usage. Null for a hypothetical workload.")
+    is_complete: bool = Field(default=True, description="False if `usage` has `silent_brokers`.")
     bills: tuple[Bill, ...]
     topics: tuple[TopicCost, ...] = Field(description="Cost by topic, most expensive first.")
     unallocated_per_month: float = Field(
         description="The part of the first bill that is not attributed to these topics."
+    )
+    breakdown: dict[Grouping, tuple[NamedCost, ...]] = Field(
+        default={}, description="By `topic`, `prefix` and `user`. The last row, `(other)`, has the rest of the totals."
     )
     claims: tuple[CostClaim, ...]
     notes: tuple[str, ...]

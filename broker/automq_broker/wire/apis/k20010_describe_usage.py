@@ -141,8 +141,42 @@ class ClientCrossing(Message):
     )
 
 
+class NamedTraffic(Message):
+    __slots__ = ("grouping", "name", "bytes_in", "bytes_out", "copied_bytes", "stored_bytes")
+
+    def __init__(
+        self,
+        *,
+        grouping: str = "",
+        name: str = "",
+        bytes_in: int = 0,
+        bytes_out: int = 0,
+        copied_bytes: int = 0,
+        stored_bytes: int = 0,
+    ) -> None:
+        self.grouping = grouping
+        self.name = name
+        self.bytes_in = bytes_in
+        self.bytes_out = bytes_out
+        self.copied_bytes = copied_bytes
+        self.stored_bytes = stored_bytes
+
+    SCHEMA = Schema(
+        flexible="0+",
+        valid="0",
+        fields=(
+            Field("grouping", "string", "0+", ""),
+            Field("name", "string", "0+", ""),
+            Field("bytes_in", "int64", "0+", 0),
+            Field("bytes_out", "int64", "0+", 0),
+            Field("copied_bytes", "int64", "0+", 0),
+            Field("stored_bytes", "int64", "0+", 0),
+        ),
+    )
+
+
 class DescribeUsageResponse(Message):
-    __slots__ = ("window_ms", "bytes_in", "bytes_out", "puts", "gets", "wal_puts", "wal_disk_bytes", "topics", "routes", "crossing_topics", "crossing_clients", "is_relay_bucket_versioned")
+    __slots__ = ("window_ms", "bytes_in", "bytes_out", "puts", "gets", "wal_puts", "wal_disk_bytes", "topics", "routes", "crossing_topics", "crossing_clients", "is_relay_bucket_versioned", "has_named_traffic", "named", "copied_bytes")
 
     def __init__(
         self,
@@ -159,6 +193,9 @@ class DescribeUsageResponse(Message):
         crossing_topics: list[TopicCrossing] = NEW,
         crossing_clients: list[ClientCrossing] = NEW,
         is_relay_bucket_versioned: bool = False,
+        has_named_traffic: bool = False,
+        named: list[NamedTraffic] = NEW,
+        copied_bytes: int = 0,
     ) -> None:
         self.window_ms = window_ms
         self.bytes_in = bytes_in
@@ -172,6 +209,9 @@ class DescribeUsageResponse(Message):
         self.crossing_topics = [] if crossing_topics is NEW else crossing_topics
         self.crossing_clients = [] if crossing_clients is NEW else crossing_clients
         self.is_relay_bucket_versioned = is_relay_bucket_versioned
+        self.has_named_traffic = has_named_traffic
+        self.named = [] if named is NEW else named
+        self.copied_bytes = copied_bytes
 
     SCHEMA = Schema(
         flexible="0+",
@@ -189,6 +229,9 @@ class DescribeUsageResponse(Message):
             Field("crossing_topics", Array(TopicCrossing), "0+", NewDefault(list), tag=1, tagged="0+"),
             Field("crossing_clients", Array(ClientCrossing), "0+", NewDefault(list), tag=2, tagged="0+"),
             Field("is_relay_bucket_versioned", "bool", "0+", False, tag=3, tagged="0+"),
+            Field("has_named_traffic", "bool", "0+", False, tag=4, tagged="0+"),
+            Field("named", Array(NamedTraffic), "0+", NewDefault(list), tag=5, tagged="0+"),
+            Field("copied_bytes", "int64", "0+", 0, tag=6, tagged="0+"),
         ),
     )
 
@@ -197,6 +240,7 @@ __all__ = [
     "ClientCrossing",
     "DescribeUsageRequest",
     "DescribeUsageResponse",
+    "NamedTraffic",
     "RouteTraffic",
     "TopicCrossing",
     "TopicTraffic",

@@ -1,7 +1,7 @@
 // The cost of each system, as bars and by category. Clicking an amount shows its formula, inputs and prices.
 import { dollars, precise, sentence, sum } from "../lib/format.js";
 import { html } from "../lib/ui.js";
-import { Card } from "../parts/blocks.js";
+import { Card, Note } from "../parts/blocks.js";
 import { Action } from "../parts/forms.js";
 import { number, Table, text } from "../parts/table.js";
 
@@ -21,6 +21,13 @@ const INPUTS = [
 const linesOf = (bill, category) => bill.lines.filter((line) => line.category === category);
 const amount = (bill, category) => sum(linesOf(bill, category), (line) => line.per_month.value);
 const colour = (at) => `var(--series-${at})`;
+
+/** The notice for a report that lacks the usage of some brokers. */
+export function Incomplete({ usage }) {
+  const silent = usage?.silent_brokers ?? [];
+  const text = `Incomplete: no response from broker ${silent.join(", ")}. Its traffic, requests and disks are not included.`;
+  return html`<${Note} text=${silent.length > 0 && text} />`;
+}
 
 export function Bills({ bills, title = "Cost of this workload by system", label = "Bills" }) {
   const top = Math.max(...bills.map((bill) => bill.per_month));

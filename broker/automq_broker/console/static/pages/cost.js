@@ -3,12 +3,12 @@ import { call } from "../lib/api.js";
 import { difference, topicPerGb, topicPerMonth } from "../lib/figures.js";
 import { bytes, dollars, plural, rate } from "../lib/format.js";
 import { SLOW_POLL_MS, usePoll } from "../lib/poll.js";
-import { useHistoryState } from "../lib/route.js";
-import { html, useEffect } from "../lib/ui.js";
+import { link, useHistoryState } from "../lib/route.js";
+import { html } from "../lib/ui.js";
 import { Card, Choice, Heading, Loaded, Note, Stats } from "../parts/blocks.js";
 import { Field, Form } from "../parts/forms.js";
 import { number, Table, text } from "../parts/table.js";
-import { Bills, explained, perGb, perMonth } from "./bills.js";
+import { Bills, explained, Incomplete, perGb, perMonth } from "./bills.js";
 import { topicLink } from "./topics.js";
 import { ZoneTraffic } from "./zone-traffic.js";
 
@@ -19,7 +19,8 @@ const ON_MSK = "Cost of this workload on Amazon MSK, with consumers that read wi
 const BASELINES = { kafka: "untiered Kafka", "kafka-tiered": "tiered Kafka" };
 const IDLE_BYTES_PER_S = 100_000;
 const IDLE = `This cluster is almost idle, so fixed costs dominate. Choose “${OTHER}” to see the cost under load.`;
-const SHOWS_EXAMPLE = `This cluster is almost idle, so this is an example workload. Choose “${OWN}” to see its own cost.`;
+const isPartial = (usage) => usage?.silent_brokers.length > 0;
+const isIdle = ({ usage }) => !isPartial(usage) && usage?.bytes_in_per_s < IDLE_BYTES_PER_S;
 const loadOf = ({ ingest, fanOut, days, zones, batch = EXAMPLE.batch, replicated, regional }) => ({
   bytes_per_s: ingest * 1e6,
   fan_out: Number(fanOut),
@@ -33,20 +34,12 @@ const loadOf = ({ ingest, fanOut, days, zones, batch = EXAMPLE.batch, replicated
 export function Cost() {
   const [described, setDescribed] = useHistoryState("load", null);
   const load = described && loadOf(described);
-  const [hasChosen, setHasChosen] = useHistoryState("hasChosen", false);
-  function choose(workload) {
-    setHasChosen(true);
-    setDescribed(workload);
-  }
-  // An effect calls this after the render, when the user may have chosen and `hasChosen` is outdated.
-  const showExample = () => history.state?.hasChosen || setDescribed(EXAMPLE);
-  const switchTo = (choice) => choose(choice === OWN ? null : (described ?? EXAMPLE));
+  const switchTo = (choice) => setDescribed(choice === OWN ? null : (described ?? EXAMPLE));
   return html`<${Heading} title="Cost" about="Estimated monthly cost, compared with the same workload on Apache Kafka">
       <${Choice} label="Workload" options=${[OWN, OTHER]} value=${load ? OTHER : OWN} onChange=${switchTo} />
     <//>
-    <${Note} text=${load && !hasChosen && SHOWS_EXAMPLE} />
-    ${load && html`<${LoadForm} described=${described} onSubmit=${choose} />`}
-    <${Report} key=${JSON.stringify(load)} load=${load} onIdle=${showExample} />`;
+    ${load && html`<${LoadForm} described=${described} onSubmit=${setDescribed} />`}
+    <${Report} key=${JSON.stringify(load)} load=${load} />`;
 }
 
 function LoadForm({ described, onSubmit }) {
@@ -66,19 +59,14 @@ function LoadForm({ described, onSubmit }) {
   <//>`;
 }
 
-/** Calls `onIdle` if the first report shows an idle cluster. */
-function Report({ load, onIdle }) {
+function Report({ load }) {
   const poll = usePoll(
     (signal) => call("cluster", { view: "cost", load }, signal),
     () => SLOW_POLL_MS,
   );
-  const isIdle = poll.data?.usage?.bytes_in_per_s < IDLE_BYTES_PER_S;
-  useEffect(() => {
-    if (isIdle) onIdle();
-  }, [Boolean(poll.data)]);
   const show = (cost) =>
-    html`<${Note} text=${cost.usage?.silent_brokers.length > 0 && "Some brokers did not respond, so the amounts are too low."} />
-      <${Note} text=${isIdle && IDLE} />
+    html`<${Incomplete} usage=${cost.usage} />
+      <${Note} text=${isIdle(cost) && IDLE} />
       <${Stats} items=${headline(cost)} />
       <${Bills} bills=${cost.bills} />
       <${ZoneTraffic} cost=${cost} />
@@ -96,11 +84,12 @@ function headline({ bills, usage, zone_bills }) {
     explained("Difference", "monthly cost", difference(own, kafka)),
     own.per_month > 0 && `It costs ${(kafka.per_month / own.per_month).toFixed(1)} times as much`,
   ];
+  const unknown = (kafka) => [`Compared with ${BASELINES[kafka.system]}`, "–", "Unknown until all brokers respond"];
   const clients = !usage && zone_bills?.length > 0 ? "; clients ignore zones" : "";
   return [
-    ["Monthly cost", perMonth(own), plural(own.brokers, "broker") + clients],
-    ["Per GB produced", perGb(own), usage && `at an average of ${rate(usage.bytes_in_per_s)}`],
-    ...bills.filter(({ system }) => system in BASELINES).map(versus),
+    ["Monthly cost", perMonth(own), isPartial(usage) ? "Incomplete" : plural(own.brokers, "broker") + clients],
+    ["Per GB produced", perGb(own), isPartial(usage) ? "Incomplete" : usage && `at an average of ${rate(usage.bytes_in_per_s)}`],
+    ...bills.filter(({ system }) => system in BASELINES).map(isPartial(usage) ? unknown : versus),
   ];
 }
 
@@ -120,6 +109,7 @@ function byTopic({ topics, bills, unallocated_per_month }) {
   const rest = unallocated_per_month >= 0.01 ? `; ${dollars(unallocated_per_month)} of this cluster's cost is not attributed to these topics` : "";
   return html`<${Card} title="By topic" aside="Monthly cost on each system${rest}">
     <${Table} label="Topics" columns=${columns} rows=${topics} empty="No topics yet." />
+    <p><a href=${link("usage")}>Cost by prefix and by user</a></p>
   <//>`;
 }
 
