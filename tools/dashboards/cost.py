@@ -16,6 +16,16 @@ def _largest(subject: str, labels: str) -> str:
     return f"topk(10, sum by (direction, {labels}) (automq_cross_zone_{subject}_bytes_per_second{{$selector}}))"
 
 
+def _by(label: str) -> tuple[Panel, ...]:
+    legend = f"{{{{{label}}}}}"
+    traffic = f"topk(10, {rate(f'automq_{label}_bytes_total', f'direction, {label}')})"
+    cost = f"topk(10, max by ({label}) (automq_{label}_monthly_cost_dollars{{$selector}}))"
+    return (
+        Panel(f"Bytes by {label}", "Bps", ((traffic, f"{{{{direction}}}} {legend}"),)),
+        Panel(f"Monthly cost by {label}, at the brokers' prices", "currencyUSD", ((cost, legend),)),
+    )
+
+
 _PRICES = Prices()
 _COST = f"({_calls(BILLED_AS_PUT)} * $put_price + {_calls(BILLED_AS_GET)} * $get_price) / 1000"
 _DISKS = f"sum(automq_wal_capacity_bytes{{$selector}}) / 1e9 * $disk_price / {MONTH.value}"
@@ -61,6 +71,7 @@ COST_PAGE = Dashboard(
                 Panel("GB written per day", "decgbytes", ((f"86400 * {_GB}", "GB/day"),)),
             ),
         ),
+        ("The ten largest prefixes and users", (*_by("prefix"), *_by("user"))),
         (
             "Traffic between zones",
             (
