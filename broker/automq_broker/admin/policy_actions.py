@@ -19,7 +19,7 @@ from automq_broker.kernel.ids import StreamId
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata import topic_policies, trash
 from automq_broker.metadata.commands import CATCH_UP
-from automq_broker.metadata.keyspaces import STATIC_TOPIC_DEFAULTS, TOPIC_POLICIES, TopicLimits
+from automq_broker.metadata.keyspaces import MIN_RETENTIONS, STATIC_TOPIC_DEFAULTS, TOPIC_POLICIES, TopicLimits
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.metadata.state import State
 from automq_broker.ports import Metadata
@@ -84,7 +84,7 @@ def _with_usage(
             continue
         topics += 1
         partitions += len(topic.streams)
-        for config, value in topic_policies.violations(state, policy, state.configs(ResourceType.TOPIC, name)):
+        for config, value in topic_policies.violations(state, policy, name, state.configs(ResourceType.TOPIC, name)):
             violation_count += 1
             if len(violations) < listed:
                 violations.append(api.PolicyViolation(topic=name, config=config, value=value))
@@ -97,6 +97,7 @@ def _with_usage(
         owner=policy.owner,
         prefix=policy.prefix,
         max_partitions=policy.limits.partitions,
+        min_retention_ms=policy.min_retention_ms,
         max_retention_ms=policy.limits.retention_ms,
         max_retention_bytes=policy.limits.retention_bytes,
         topics=topics,
@@ -111,24 +112,22 @@ def _with_usage(
 async def apply(
     request: api.TopicPoliciesRequest, metadata: Metadata, configs: BrokerConfigs
 ) -> api.TopicPoliciesChanged:
-    """POST /v1/apply-topic-policies. Raises Refused for an empty or repeated policy, and without the feature level."""
-    wanted = {each.prefix: _limits(each) for each in request.set}
+    """POST /v1/apply-topic-policies. Raises Refused for an empty, contradictory or repeated policy."""
+    wanted = {each.prefix: _policy(each, request.owner) for each in request.set}
     for prefix, count in Counter([*(each.prefix for each in request.set), *set(request.delete)]).items():
         if count > 1:
             raise Refused(f"the request names the prefix '{prefix}' twice")
     await metadata.submit(CATCH_UP)
     stored = topic_policies.all_policies(metadata.state)
-    own = {each.prefix: each.limits for each in stored if each.owner == request.owner}
-    changed = {prefix: limits for prefix, limits in wanted.items() if own.get(prefix) != limits}
+    own = {each.prefix: each for each in stored if each.owner == request.owner}
+    changed = {prefix: policy for prefix, policy in wanted.items() if own.get(prefix) != policy}
     deleted = sorted(own.keys() - wanted.keys() if request.is_complete else own.keys() & request.delete)
     if (added := len(wanted.keys() - own.keys())) and len(stored) + added - len(deleted) > admin.PAGE_ROWS_MAX:
         raise Refused(f"a cluster holds at most {admin.PAGE_ROWS_MAX} topic policies")
+    if changed:  # ORDER: the controller needs the defaults as soon as it has a policy
+        await _store_static_defaults(metadata, configs)
     if changed or deleted:
-        upserts = {(prefix, request.owner): limits for prefix, limits in changed.items()}
-        command = TOPIC_POLICIES.command(upserts, [(prefix, request.owner) for prefix in deleted])
-        if changed:  # ORDER: the controller needs the defaults as soon as it has a policy
-            await _store_static_defaults(metadata, configs)
-        await metadata.submit(command)
+        await _store(metadata, list(changed.values()), [(prefix, request.owner) for prefix in deleted])
     caller = {"owner": request.owner, "by": "(admin token)"}
     for each in request.set:
         if each.prefix in changed:
@@ -138,15 +137,33 @@ async def apply(
     return api.TopicPoliciesChanged(set=tuple(changed), deleted=tuple(deleted))
 
 
-def _limits(wanted: api.WantedTopicPolicy) -> TopicLimits:
+async def _store(
+    metadata: Metadata, changed: Sequence[topic_policies.TopicPolicy], deleted: Sequence[tuple[str, str]]
+) -> None:
+    """ORDER: a minimum counts only beside its policy's row, so it is stored before that row and deleted after it."""
+    rows = {(each.prefix, each.owner): each.limits for each in changed}
+    minima = {(each.prefix, each.owner): each.min_retention_ms for each in changed if each.min_retention_ms}
+    stored = MIN_RETENTIONS.read(metadata.state)
+    obsolete = [key for key in (*rows, *deleted) if key in stored and key not in minima]
+    if minima:
+        await metadata.submit(MIN_RETENTIONS.command(minima))
+    await metadata.submit(TOPIC_POLICIES.command(rows, deleted))
+    if obsolete:
+        await metadata.submit(MIN_RETENTIONS.command(deletes=obsolete))
+
+
+def _policy(wanted: api.WantedTopicPolicy, owner: str) -> topic_policies.TopicPolicy:
     limits = TopicLimits(
         partitions=wanted.max_partitions,
         retention_ms=wanted.max_retention_ms,
         retention_bytes=wanted.max_retention_bytes,
     )
-    if limits == TopicLimits():
+    minimum, maximum = wanted.min_retention_ms, wanted.max_retention_ms
+    if minimum and maximum and minimum > maximum:
+        raise Refused(f"the policy for '{wanted.prefix}' has a minimum retention above its maximum")
+    if limits == TopicLimits() and minimum is None:
         raise Refused(f"the policy for '{wanted.prefix}' needs at least one limit")
-    return limits
+    return topic_policies.TopicPolicy(wanted.prefix, owner, limits, minimum)
 
 
 async def refresh_static_defaults(metadata: Metadata, configs: BrokerConfigs) -> None:

@@ -49,6 +49,7 @@ Examples:
 @click.option(
     "--max-partitions", type=click.IntRange(0, COUNT_MAX), metavar="N", help="Limit for all matching topics together."
 )
+@click.option("--min-retention-ms", type=click.IntRange(1, COUNT_MAX), metavar="MS", help="Lowest retention.ms.")
 @click.option("--max-retention-ms", type=click.IntRange(1, COUNT_MAX), metavar="MS", help="Highest retention.ms.")
 @click.option(
     "--max-retention-bytes",
@@ -62,9 +63,12 @@ def set_policy(client: AdminClient, as_json: bool, prefix: str, **limits: int | 
 
     It replaces all limits that this command set for PREFIX before. Existing topics are reported, never changed.
     """
-    if all(limit is None for limit in limits.values()):
-        raise click.UsageError("Give at least one of --max-partitions, --max-retention-ms and --max-retention-bytes.")
-    request = api.TopicPoliciesRequest(set=(api.WantedTopicPolicy(prefix=prefix, **limits),))
+    given = {name: limit for name, limit in limits.items() if limit is not None}
+    if not given:
+        raise click.UsageError(
+            "Give at least one of --max-partitions, --min-retention-ms, --max-retention-ms and --max-retention-bytes."
+        )
+    request = api.TopicPoliciesRequest(set=(api.WantedTopicPolicy(prefix=prefix, **given),))
     client.send_request(admin.APPLY_TOPIC_POLICIES, api.TopicPoliciesChanged, request)
     _show(_read(client, prefix), as_json)
 
@@ -128,6 +132,7 @@ def _show(answer: api.TopicPolicies, as_json: bool) -> None:
         "Owner",
         "Topics",
         "Partitions",
+        "Min retention.ms",
         "Max retention.ms",
         "Max retention.bytes",
         "Stored",
@@ -139,6 +144,7 @@ def _show(answer: api.TopicPolicies, as_json: bool) -> None:
             each.owner or "(command)",
             each.topics,
             each.partitions if each.max_partitions is None else f"{each.partitions} of {each.max_partitions}",
+            each.min_retention_ms or "-",
             each.max_retention_ms or "-",
             each.max_retention_bytes or "-",
             size_text(each.stored_bytes),

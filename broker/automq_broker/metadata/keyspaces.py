@@ -234,6 +234,12 @@ PRODUCER_ID_FLOORS: Final = _declare("producer-id-floors", key=INTEGER, value=IN
 TOPIC_POLICIES: Final = _declare("topic-policies", key=_POLICY_KEY, value=json_of(TopicLimits, cached=1024))
 """The limits of each topic policy, by prefix and owner. See `topic_policies`."""
 
+MIN_RETENTIONS: Final = _declare("topic-policy-min-retentions", key=_POLICY_KEY, value=INTEGER)
+"""The minimum retention.ms of the policies that have one. An entry counts only while `TOPIC_POLICIES` has its key.
+
+It is not a field of `TopicLimits`, because the last release refuses a row with an unknown field.
+"""
+
 STATIC_TOPIC_DEFAULTS: Final = _declare("static-topic-defaults", key=TEXT, value=TEXT)
 """The brokers' static defaults of the topic configs that the controller needs. A starting broker stores its own: those that
 policies limit if the cluster has policies, and `min.insync.replicas` if it differs."""

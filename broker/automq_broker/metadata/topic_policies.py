@@ -2,6 +2,9 @@
 
 All policies that match a topic apply; internal topics match none. A rule refuses only a change that creates a violation or
 makes it worse, so topics that are older than a policy stay usable. Refusals are ClientFault POLICY_VIOLATION.
+
+A size limit deletes records of any age. So under a minimum retention, a topic's retention.bytes must not be lower than the
+one that it would get without asking: the cluster's default, or a policy's maximum if that is lower.
 """
 
 import math
@@ -12,7 +15,7 @@ from typing import Final, NamedTuple
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.metadata.configs.topic import TOPIC_CONFIGS
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
-from automq_broker.metadata.keyspaces import STATIC_TOPIC_DEFAULTS, TOPIC_POLICIES, TopicLimits
+from automq_broker.metadata.keyspaces import MIN_RETENTIONS, STATIC_TOPIC_DEFAULTS, TOPIC_POLICIES, TopicLimits
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.metadata.state_tables import StateTables
 from automq_broker.wire.codes import ErrorCode
@@ -27,6 +30,8 @@ RETENTION_CONFIGS: Final = (*LIMITED_CONFIGS, _CLEANUP_POLICY)
 _REPARTITION_SUFFIX: Final = "-repartition"
 """The end of the names of Kafka Streams' repartition topics."""
 
+_Entries = tuple[tuple[str, str], ...]
+
 
 class TopicPolicy(NamedTuple):
     """One owner's limits for the topics with a prefix."""
@@ -34,6 +39,7 @@ class TopicPolicy(NamedTuple):
     prefix: str
     owner: str
     limits: TopicLimits
+    min_retention_ms: int | None = None
 
     def maxima(self) -> dict[str, int]:
         """Return the maximum of each topic config that this policy limits."""
@@ -50,24 +56,28 @@ class Violation(NamedTuple):
 
 def matching(state: StateTables, name: str) -> list[TopicPolicy]:
     """Return the policies that apply to a topic name."""
-    stored = TOPIC_POLICIES.as_text().read(state)
-    if not stored or name in INTERNAL_TOPICS:
+    if not TOPIC_POLICIES.as_text().read(state) or name in INTERNAL_TOPICS:
         return []
-    by_prefix = _by_prefix(tuple(stored.items()))
+    by_prefix = _by_prefix(state)
     return [policy for prefix in filter(name.startswith, by_prefix) for policy in by_prefix[prefix]]
 
 
 def all_policies(state: StateTables) -> list[TopicPolicy]:
     """Return all policies, sorted by prefix and owner."""
-    by_prefix = _by_prefix(tuple(TOPIC_POLICIES.as_text().read(state).items()))
-    return [policy for policies in by_prefix.values() for policy in policies]
+    return [policy for policies in _by_prefix(state).values() for policy in policies]
+
+
+def _by_prefix(state: StateTables) -> Mapping[str, Sequence[TopicPolicy]]:
+    return _decoded(*(tuple(each.read(state).items()) for each in (TOPIC_POLICIES.as_text(), MIN_RETENTIONS.as_text())))
 
 
 @lru_cache(maxsize=4)  # COST: one request may create thousands of topics
-def _by_prefix(stored: tuple[tuple[str, str], ...]) -> Mapping[str, Sequence[TopicPolicy]]:
+def _decoded(stored: _Entries, stored_minima: _Entries) -> Mapping[str, Sequence[TopicPolicy]]:
+    minima = {MIN_RETENTIONS.key.decode(key): MIN_RETENTIONS.value.decode(text) for key, text in stored_minima}
     found: dict[str, list[TopicPolicy]] = {}
     for (prefix, owner), text in sorted((TOPIC_POLICIES.key.decode(key), text) for key, text in stored):
-        found.setdefault(prefix, []).append(TopicPolicy(prefix, owner, TOPIC_POLICIES.value.decode(text)))
+        policy = TopicPolicy(prefix, owner, TOPIC_POLICIES.value.decode(text), minima.get((prefix, owner)))
+        found.setdefault(prefix, []).append(policy)
     return found
 
 
@@ -86,9 +96,9 @@ def check_partitions(state: StateTables, name: str, added: int, replaced: int = 
 def configs_of_new_topic(state: StateTables, name: str, requested: Mapping[str, str]) -> dict[str, str]:
     """Return the configs that a new topic gets, or refuse the requested ones.
 
-    If the topic would inherit a cluster default above the maximum, it gets the maximum as its own value, so auto-creation
-    works. So does a repartition topic with retention.ms=-1: Kafka Streams always requests that, and deletes the records
-    itself once it has processed them.
+    If the topic would inherit a cluster default beyond a limit, it gets that limit as its own value, so auto-creation
+    works. A repartition topic with retention.ms=-1 gets the maximum too: Kafka Streams always requests that, and deletes
+    the records itself once it has processed them.
     """
     configs, policies = dict(requested), matching(state, name)
     if policies and name.endswith(_REPARTITION_SUFFIX) and int(configs.get(RETENTION_MS, 0)) < 0:
@@ -96,6 +106,9 @@ def configs_of_new_topic(state: StateTables, name: str, requested: Mapping[str, 
     for config, maximum in _lowest_maxima(policies, LIMITED_CONFIGS).items():
         if config not in configs and _size(_effective(state, configs, config)) > int(maximum):
             configs[config] = maximum
+    minimum = max((each.min_retention_ms or 0 for each in policies), default=0)
+    if minimum and RETENTION_MS not in configs and _size(_effective(state, configs, RETENTION_MS)) < minimum:
+        configs[RETENTION_MS] = str(minimum)
     _check_configs(state, policies, name, configs, None)
     return configs
 
@@ -105,8 +118,30 @@ def check_config_change(state: StateTables, name: str, after: Mapping[str, str])
     _check_configs(state, matching(state, name), name, after, state.configs(ResourceType.TOPIC, name))
 
 
-def violations(state: StateTables, policy: TopicPolicy, configs: Mapping[str, str]) -> Iterator[Violation]:
+def violations(state: StateTables, policy: TopicPolicy, name: str, configs: Mapping[str, str]) -> Iterator[Violation]:
     """Yield the violations of a topic with these configs."""
+    yield from _above_maxima(state, policy, configs)
+    yield from _below_minimum(state, policy, name, configs)
+
+
+def _below_minimum(
+    state: StateTables, policy: TopicPolicy, name: str, configs: Mapping[str, str]
+) -> Iterator[Violation]:
+    if policy.min_retention_ms is None:
+        return
+    if _size(value := _effective(state, configs, RETENTION_MS)) < policy.min_retention_ms:
+        yield Violation(RETENTION_MS, value)
+    if (own := configs.get(RETENTION_BYTES)) and _size(own) < _size(_default_bytes(state, name)):
+        yield Violation(RETENTION_BYTES, own.strip())
+
+
+def _default_bytes(state: StateTables, name: str) -> str:
+    """Return the retention.bytes that a new topic of this name gets if it requests none."""
+    maxima = _lowest_maxima(matching(state, name), [RETENTION_BYTES])
+    return min([_effective(state, {}, RETENTION_BYTES), *maxima.values()], key=_size)
+
+
+def _above_maxima(state: StateTables, policy: TopicPolicy, configs: Mapping[str, str]) -> Iterator[Violation]:
     maxima = policy.maxima()
     for config, maximum in maxima.items():
         if _size(value := _effective(state, configs, config)) > maximum:
@@ -123,16 +158,28 @@ def _check_configs(
     before: Mapping[str, str] | None,
 ) -> None:
     for policy in policies:
-        for config, value in violations(state, policy, after):
+        for config, value in _above_maxima(state, policy, after):
             if config == _CLEANUP_POLICY:
                 if before is None or not _keeps_everything(before):
                     raise _refusal(policy, f"limits retention, which an empty {config} of '{name}' would turn off.")
             elif before is None or _size(value) > _size(_effective(state, before, config)):
-                verb = "have" if config in after else "inherit the cluster's default,"
-                shown = value if int(value) >= 0 else f"{value} (unlimited)"
-                raise _refusal(
-                    policy, f"allows a {config} of at most {policy.maxima()[config]}. '{name}' would {verb} {shown}."
-                )
+                rule = f"allows a {config} of at most {policy.maxima()[config]}"
+                raise _refusal(policy, f"{rule}. {_outcome(name, after, config, value)}")
+        for config, value in _below_minimum(state, policy, name, after):
+            if before is None or _size(value) < _size(_effective(state, before, config)):
+                rule = f"requires a {RETENTION_MS} of at least {policy.min_retention_ms}"
+                if config == RETENTION_BYTES:
+                    rule += f", and so allows no {config} below {_shown(_default_bytes(state, name))}"
+                raise _refusal(policy, f"{rule}. {_outcome(name, after, config, value)}")
+
+
+def _outcome(name: str, configs: Mapping[str, str], config: str, value: str) -> str:
+    verb = "have" if config in configs else "inherit the cluster's default,"
+    return f"'{name}' would {verb} {_shown(value)}."
+
+
+def _shown(value: str) -> str:
+    return value if int(value) >= 0 else f"{value} (unlimited)"
 
 
 def _lowest_maxima(policies: Sequence[TopicPolicy], configs: Sequence[str]) -> dict[str, str]:

@@ -1701,8 +1701,10 @@ spec:
                   type: object
                   description: The limits for the topics whose names start with a prefix.
                   x-kubernetes-validations:
-                  - message: a topic policy needs maxPartitions, maxRetentionMs or maxRetentionBytes
-                    rule: has(self.maxPartitions) || has(self.maxRetentionMs) || has(self.maxRetentionBytes)
+                  - message: a topic policy needs maxPartitions, minRetentionMs, maxRetentionMs or maxRetentionBytes
+                    rule: has(self.maxPartitions) || has(self.minRetentionMs) || has(self.maxRetentionMs) || has(self.maxRetentionBytes)
+                  - message: minRetentionMs must not exceed maxRetentionMs
+                    rule: '!has(self.minRetentionMs) || !has(self.maxRetentionMs) || self.minRetentionMs <= self.maxRetentionMs'
                   properties:
                     prefix:
                       type: string
@@ -1714,6 +1716,11 @@ spec:
                       minimum: 0
                       maximum: 2147483647
                       description: Maximum number of partitions of all matching topics together.
+                    minRetentionMs:
+                      type: integer
+                      minimum: 1
+                      maximum: 9007199254740992
+                      description: Minimum retention.ms of each matching topic.
                     maxRetentionMs:
                       type: integer
                       minimum: 1
@@ -5008,8 +5015,10 @@ spec:
                   type: object
                   description: The limits for the topics whose names start with a prefix.
                   x-kubernetes-validations:
-                  - message: a topic policy needs maxPartitions, maxRetentionMs or maxRetentionBytes
-                    rule: has(self.maxPartitions) || has(self.maxRetentionMs) || has(self.maxRetentionBytes)
+                  - message: a topic policy needs maxPartitions, minRetentionMs, maxRetentionMs or maxRetentionBytes
+                    rule: has(self.maxPartitions) || has(self.minRetentionMs) || has(self.maxRetentionMs) || has(self.maxRetentionBytes)
+                  - message: minRetentionMs must not exceed maxRetentionMs
+                    rule: '!has(self.minRetentionMs) || !has(self.maxRetentionMs) || self.minRetentionMs <= self.maxRetentionMs'
                   properties:
                     prefix:
                       type: string
@@ -5021,6 +5030,11 @@ spec:
                       minimum: 0
                       maximum: 2147483647
                       description: Maximum number of partitions of all matching topics together.
+                    minRetentionMs:
+                      type: integer
+                      minimum: 1
+                      maximum: 9007199254740992
+                      description: Minimum retention.ms of each matching topic.
                     maxRetentionMs:
                       type: integer
                       minimum: 1

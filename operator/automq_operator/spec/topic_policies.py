@@ -17,6 +17,8 @@ class TopicPolicy(Part):
     """Start of the topics' names, without *. An empty prefix matches all topics."""
     max_partitions: Annotated[int, Field(ge=0, le=(1 << 31) - 1)] | None = None
     """Maximum number of partitions of all matching topics together."""
+    min_retention_ms: _Limit | None = None
+    """Minimum retention.ms of each matching topic."""
     max_retention_ms: _Limit | None = None
     """Maximum retention.ms of each matching topic."""
     max_retention_bytes: _Limit | None = None
@@ -24,7 +26,11 @@ class TopicPolicy(Part):
 
     model_config = with_rules(
         (
-            "has(self.maxPartitions) || has(self.maxRetentionMs) || has(self.maxRetentionBytes)",
-            "a topic policy needs maxPartitions, maxRetentionMs or maxRetentionBytes",
+            "has(self.maxPartitions) || has(self.minRetentionMs) || has(self.maxRetentionMs) || has(self.maxRetentionBytes)",
+            "a topic policy needs maxPartitions, minRetentionMs, maxRetentionMs or maxRetentionBytes",
+        ),
+        (
+            "!has(self.minRetentionMs) || !has(self.maxRetentionMs) || self.minRetentionMs <= self.maxRetentionMs",
+            "minRetentionMs must not exceed maxRetentionMs",
         ),
     )

@@ -11,6 +11,7 @@ from automq_broker.contract.admin import refusals
 from automq_broker.contract.trash import PROTECTION_CONFIG, RETENTION_CONFIG
 from automq_broker.metadata import topic_policies
 from automq_broker.metadata.commands import DeleteTopic, SetConfigs
+from automq_broker.metadata.keyspaces import MIN_RETENTIONS, TOPIC_POLICIES
 from automq_broker.metadata.rows import ResourceType
 from fakes.metadata.admin_api import TOKEN, Caller, serving
 from fakes.metadata.meta_world import MetaWorld
@@ -81,7 +82,7 @@ def test_a_new_policy_reports_the_topics_that_violate_it(world, policy, caplog):
     with caplog.at_level(logging.INFO, "automq.audit"):
         code, text = policy("set", "shop.", "--max-partitions", "10", "--max-retention-ms", "1000")
         assert code == OK
-        assert "shop. (command) 13 15 of 10 1000 -" in text
+        assert "shop. (command) 13 15 of 10 - 1000 -" in text
         assert "15 partitions, where 10 are allowed shop.forever has retention.ms=-1" in text
         assert text.endswith("shop.inherits10 has retention.ms=604800000")
         assert policy("list")[1].endswith("shop.inherits08 has retention.ms=604800000 and 2 more")
@@ -93,6 +94,19 @@ def test_a_new_policy_reports_the_topics_that_violate_it(world, policy, caplog):
         ("topic policy deleted", "shop."),
     ]
     assert (lines[0].max_partitions, stored(world)) == (10, [])
+
+
+def test_a_minimum_is_reported_replaced_and_stored_where_the_last_release_ignores_it(world, policy):
+    world.topic("shop.short", configs={"retention.ms": "5"})
+    world.topic("shop.small", configs={"retention.bytes": "7"})
+    code, text = policy("set", "shop.", "--min-retention-ms", "1000")
+    assert (code, "shop. (command) 2 2 1000 - -" in text) == (OK, True), text
+    assert text.endswith("shop.short has retention.ms=5 shop.small has retention.bytes=7")
+    assert TOPIC_POLICIES.as_text().read(world.state) == {"shop.:": "{}"}
+    assert "Violations" not in policy("set", "shop.", "--max-partitions", "9")[1]
+    policy("set", "shop.", "--min-retention-ms", "1000")
+    assert policy("delete", "shop.")[0] == OK
+    assert not MIN_RETENTIONS.read(world.state)
 
 
 def test_the_empty_prefix_is_a_policy_of_its_own(world, policy):
@@ -125,6 +139,7 @@ def test_the_operator_and_the_command_keep_each_others_policies(world, policy, c
         (("set", "shop*", "--max-partitions", "1"), "no wildcard"),
         (("set", "shop"), "at least one"),
         (("set", "shop", "--max-retention-ms", "-1"), "not in the range"),
+        (("set", "shop", "--min-retention-ms", "9", "--max-retention-ms", "8"), "above its maximum"),
         (("delete", "shop", "--owner", "a:b"), "an owner has"),
         (("delete", "shop"), "no policy for 'shop'"),
     ],

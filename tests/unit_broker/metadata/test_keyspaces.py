@@ -120,6 +120,7 @@ STORED = {
         {("shop.", "operator"): keyspaces.TopicLimits(partitions=0, retention_ms=5, retention_bytes=7)},
         {"shop.:operator": '{"partitions":0,"retention_bytes":7,"retention_ms":5}'},
     ),
+    "topic-policy-min-retentions": (keyspaces.MIN_RETENTIONS, {("shop.", "operator"): 5}, {"shop.:operator": "5"}),
     "static-topic-defaults": (keyspaces.STATIC_TOPIC_DEFAULTS, {"retention.ms": "-1"}, {"retention.ms": "-1"}),
     "former-topic-ids": (
         keyspaces.FORMER_TOPIC_IDS,

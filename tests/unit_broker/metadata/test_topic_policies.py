@@ -8,7 +8,7 @@ from automq_broker.contract.trash import PROTECTION_CONFIG, RETENTION_CONFIG
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.metadata import trash
 from automq_broker.metadata.commands import CreatePartitions, CreateTopic, DeleteTopic, SetConfigs
-from automq_broker.metadata.keyspaces import STATIC_TOPIC_DEFAULTS, TOPIC_POLICIES, TopicLimits
+from automq_broker.metadata.keyspaces import MIN_RETENTIONS, STATIC_TOPIC_DEFAULTS, TOPIC_POLICIES, TopicLimits
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.metadata.tables import Table
 from automq_broker.wire.codes import ErrorCode
@@ -64,6 +64,50 @@ def test_the_topics_of_a_prefix_share_its_partitions(world):
     world.topic("shop.b", 4)
     with refused("10 are in use"):
         world.topic("shop.c")
+
+
+def require(world, prefix, minimum_ms, **limits):
+    world.do(MIN_RETENTIONS.command({(prefix, ""): minimum_ms}))
+    limit(world, prefix, **limits)
+
+
+def test_no_change_takes_a_topic_further_below_the_minimum_retention(world):
+    world.topic("shop.old", configs={"retention.ms": "5"})
+    moved = world.topic("other", configs={"retention.ms": "5"}).name
+    require(world, "shop.", DAY)
+    with refused(f"requires a retention.ms of at least {DAY}. 'shop.a' would have 1"):
+        world.topic("shop.a", configs={"retention.ms": "1"})
+    world.topic("shop.a", configs={"retention.ms": "-1"})
+    for name in ("shop.a", "shop.old"):
+        with refused("at least"):
+            configure(world, name, {"retention.ms": "0"})
+    configure(world, "shop.old", {"retention.ms": "6", "segment.ms": "9"})
+    with refused("at least"):
+        restore(world, delete(world, moved), "shop.moved")
+    configure(world, "", {"log.retention.ms": "7"}, kind=ResourceType.BROKER)
+    with refused("would inherit the cluster's default, 7"):
+        configure(world, "shop.a", deletes=("retention.ms",))
+    world.topic("shop.b")
+    assert world.state.configs(ResourceType.TOPIC, "shop.b")["retention.ms"] == str(DAY)
+
+
+def test_a_size_limit_cannot_defeat_the_minimum_retention(world):
+    require(world, "shop.", DAY)
+    world.topic("shop.a")
+    with refused(r"allows no retention.bytes below -1 \(unlimited\). 'shop.a' would have 1000"):
+        configure(world, "shop.a", {"retention.bytes": "1000"})
+    limit(world, "", retention_bytes=1000)
+    configure(world, "shop.a", {"retention.bytes": "1000"})
+    world.topic("shop.b")
+    with refused("no retention.bytes below 1000"):
+        world.topic("shop.c", configs={"retention.bytes": "999"})
+
+
+def test_a_minimum_ends_when_the_last_release_deletes_its_policy(world):
+    require(world, "shop.", DAY)
+    limit(world, "other.", partitions=1)
+    world.do(TOPIC_POLICIES.command(deletes=[("shop.", "")]))
+    assert world.topic("shop.a", configs={"retention.ms": "1"}).configs["retention.ms"] == "1"
 
 
 def test_a_full_prefix_does_not_change_the_result_for_an_existing_topic(world):

@@ -25,6 +25,7 @@ class WantedTopicPolicy(Question):
 
     prefix: PrefixField
     max_partitions: CountField | None = Field(default=None, description="For all matching topics together.")
+    min_retention_ms: PositiveField | None = Field(default=None, description="For retention.ms.")
     max_retention_ms: PositiveField | None = Field(default=None, description="For retention.ms.")
     max_retention_bytes: PositiveField | None = Field(
         default=None, description="For retention.bytes, which applies to each partition."
@@ -32,7 +33,7 @@ class WantedTopicPolicy(Question):
 
 
 class TopicPoliciesRequest(Question):
-    """A request to set and delete one owner's topic policies, in one commit. Other owners' policies are kept."""
+    """A request to set and delete one owner's topic policies. Other owners' policies are kept."""
 
     owner: str = Field(
         default="",
@@ -54,7 +55,7 @@ class TopicPoliciesChanged(Answer):
 
 
 class PolicyViolation(Answer):
-    """A config of an existing topic that exceeds a policy's limit."""
+    """A config of an existing topic that violates a policy's limit."""
 
     topic: str
     config: str = Field(description="retention.ms, retention.bytes, or cleanup.policy if that is empty.")
@@ -67,6 +68,7 @@ class TopicPolicy(Answer):
     owner: str
     prefix: str
     max_partitions: int | None = None
+    min_retention_ms: int | None = None
     max_retention_ms: int | None = None
     max_retention_bytes: int | None = None
     topics: int = Field(description="The number of matching topics. Internal and deleted topics do not count.")

@@ -36,7 +36,14 @@ NEVER: Final = float("inf")
 
 _REPARTITION_SUFFIX: Final = "-repartition"
 _KEYSPACES: Final = frozenset(
-    each.name for each in (*keyspaces.OF_USERS, keyspaces.LINKS, keyspaces.RESTORE_HOLDS, keyspaces.TOPIC_POLICIES)
+    each.name
+    for each in (
+        *keyspaces.OF_USERS,
+        keyspaces.LINKS,
+        keyspaces.RESTORE_HOLDS,
+        keyspaces.TOPIC_POLICIES,
+        keyspaces.MIN_RETENTIONS,
+    )
 )
 
 

@@ -6,7 +6,7 @@ from automq_broker.metadata import topic_policies
 from unit_operator.entities.support import Topics, as_new_cluster
 from unit_operator.kubernetes.rollout.support import pods_of
 
-SHOP = {"prefix": "shop-", "maxPartitions": 10, "maxRetentionMs": 5000}
+SHOP = {"prefix": "shop-", "maxPartitions": 10, "minRetentionMs": 1, "maxRetentionMs": 5000}
 CONFIGS = {"automq.trash.retention.ms": "60000", "automq.erasure.deadline.ms": "3600000", "log.retention.ms": "1"}
 
 
