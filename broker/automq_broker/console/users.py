@@ -103,8 +103,8 @@ async def listing(client: Client, _: EmptyRequest) -> Json:
 
     found = {
         "credentials": await optional("credentials", "DESCRIBE", _credentials(client)),
-        "acls": await optional("acls", "DESCRIBE", _acls(client)),
-        "quotas": await optional("quotas", "DESCRIBE_CONFIGS", _quotas(client)),
+        "acls": await optional("acls", "DESCRIBE", list_acls(client)),
+        "quotas": await optional("quotas", "DESCRIBE_CONFIGS", list_quotas(client)),
     }
     if len(unavailable) == len(found):
         raise ClientFault(
@@ -123,7 +123,8 @@ async def _credentials(client: Client) -> list[Json]:
     )
 
 
-async def _acls(client: Client) -> list[Json]:
+async def list_acls(client: Client) -> list[Json]:
+    """Return all ACLs."""
     everything = k29.DescribeAclsRequest(
         resource_type_filter=_ANY,
         resource_name_filter=None,
@@ -148,7 +149,8 @@ async def _acls(client: Client) -> list[Json]:
     )
 
 
-async def _quotas(client: Client) -> list[Json]:
+async def list_quotas(client: Client) -> list[Json]:
+    """Return the quotas of all entities."""
     return await _listed(
         {
             "entity": {each.entity_type: each.entity_name for each in entry.entity},

@@ -11,10 +11,10 @@ from uuid import UUID
 
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
-from automq_broker.security.acls import AclIndex, Kind, Operation, Resource
+from automq_broker.security.acls import CLUSTER_NAME, OPERATIONS, AclIndex, Kind, Operation, Resource
 from automq_broker.wire.codes import ErrorCode
 
-THE_CLUSTER: Final = Resource(Kind.CLUSTER, "kafka-cluster")
+THE_CLUSTER: Final = Resource(Kind.CLUSTER, CLUSTER_NAME)
 
 
 def topic_named(name: str) -> Resource:
@@ -52,19 +52,6 @@ class EverythingAllowed:
         return AclIndex()
 
 
-_O = Operation
-_OPERATIONS: Final = {
-    Kind.TOPIC: (
-        _O.READ, _O.WRITE, _O.CREATE, _O.DELETE, _O.ALTER, _O.DESCRIBE, _O.DESCRIBE_CONFIGS, _O.ALTER_CONFIGS,
-    ),
-    Kind.GROUP: (_O.READ, _O.DELETE, _O.DESCRIBE, _O.DESCRIBE_CONFIGS, _O.ALTER_CONFIGS),
-    Kind.TRANSACTIONAL_ID: (_O.WRITE, _O.DESCRIBE),
-    Kind.CLUSTER: (
-        _O.CREATE, _O.ALTER, _O.DESCRIBE, _O.CLUSTER_ACTION, _O.DESCRIBE_CONFIGS, _O.ALTER_CONFIGS, _O.IDEMPOTENT_WRITE,
-    ),
-}  # fmt: skip
-
-
 def authorized_operations(resource: Resource, context: RequestContext) -> int:
     """Return the client's permitted operations on a resource as the bit field of KIP-430.
 
@@ -72,7 +59,7 @@ def authorized_operations(resource: Resource, context: RequestContext) -> int:
     """
     if resource.kind is Kind.CLUSTER and not context.would_allow(Operation.DESCRIBE, resource):
         return 0
-    return sum(1 << operation for operation in _OPERATIONS[resource.kind] if context.would_allow(operation, resource))
+    return sum(1 << operation for operation in OPERATIONS[resource.kind] if context.would_allow(operation, resource))
 
 
 def check_topic(operation: Operation, name: str, context: RequestContext) -> None:

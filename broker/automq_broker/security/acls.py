@@ -69,6 +69,21 @@ class Kind(IntEnum):
 
 KIND_MAX: Final = 7
 
+CLUSTER_NAME: Final = "kafka-cluster"
+
+_O = Operation
+OPERATIONS: Final = {
+    Kind.TOPIC: (
+        _O.READ, _O.WRITE, _O.CREATE, _O.DELETE, _O.ALTER, _O.DESCRIBE, _O.DESCRIBE_CONFIGS, _O.ALTER_CONFIGS,
+    ),
+    Kind.GROUP: (_O.READ, _O.DELETE, _O.DESCRIBE, _O.DESCRIBE_CONFIGS, _O.ALTER_CONFIGS),
+    Kind.TRANSACTIONAL_ID: (_O.WRITE, _O.DESCRIBE),
+    Kind.CLUSTER: (
+        _O.CREATE, _O.ALTER, _O.DESCRIBE, _O.CLUSTER_ACTION, _O.DESCRIBE_CONFIGS, _O.ALTER_CONFIGS, _O.IDEMPOTENT_WRITE,
+    ),
+}  # fmt: skip
+"""The operations that brokers check for these resource types."""
+
 
 class Pattern(IntEnum):
     """An ACL pattern type: how the ACL's name matches resource names."""

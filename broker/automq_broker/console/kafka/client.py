@@ -28,6 +28,8 @@ _VERSIONS: Final = {
     "ConsumerGroupDescribe": 0, "ShareGroupDescribe": 1, "StreamsGroupDescribe": 0, "DescribeShareGroupOffsets": 1,
     "AlterShareGroupOffsets": 0, "DeleteGroups": 2, "DescribeAcls": 3, "CreateAcls": 3, "DeleteAcls": 3,
     "DescribeClientQuotas": 1, "AlterClientQuotas": 1, "DescribeUserScramCredentials": 0, "AlterUserScramCredentials": 0,
+    "ListTransactions": 0, "DescribeTransactions": 0, "DescribeProducers": 0, "WriteTxnMarkers": 1, "InitProducerId": 4,
+    "ListConfigResources": 1, "DescribeTopicPartitions": 0, "AlterPartitionReassignments": 1,
 }  # fmt: skip
 """The version used for each API.
 
