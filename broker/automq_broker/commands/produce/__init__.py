@@ -14,7 +14,7 @@ from automq_broker.commands.common.kafka_client import (
 )
 from automq_broker.commands.common.output import echo, print_json, progress, size_text
 from automq_broker.commands.produce.lines import lines_of, opened
-from automq_broker.commands.produce.sender import Sender
+from automq_broker.commands.produce.sender import JsonSender, Sender
 from automq_broker.kernel.errors import Refused
 
 
@@ -28,6 +28,14 @@ Examples:
 )
 @click.argument("topic")
 @click.option("--file", "path", type=click.Path(path_type=Path), help="Read this file instead of standard input.")
+@click.option(
+    "--format",
+    "input_format",
+    type=click.Choice(["text", "json"]),
+    default="text",
+    help="json reads what `automq consume --format json` writes. The topic must exist.",
+)
+@click.option("--by-key", is_flag=True, help="Ignore the partitions in JSON lines.")
 @click.option(
     "--key-separator", metavar="TEXT", help="Split each line into key and value at the first occurrence of this text."
 )
@@ -49,6 +57,8 @@ def command(
     cluster: Cluster,
     topic: str,
     path: Path | None,
+    input_format: str,
+    by_key: bool,
     key_separator: str | None,
     partition: int | None,
     headers: tuple[str, ...],
@@ -66,13 +76,18 @@ def command(
     wanted = pairs(headers, "--header")
     if key_separator == "":
         raise click.UsageError("--key-separator must not be empty")
+    if input_format == "json" and key_separator is not None:
+        raise click.UsageError("--key-separator cannot be combined with --format json")
+    if by_key and (input_format != "json" or partition is not None):
+        raise click.UsageError("--by-key needs --format json, and cannot be combined with --partition")
     if path is None and sys.__stdin__ is None:
         raise Refused("standard input is closed; use --file to read a file")
     if is_given("acks"):
         cluster = cluster.having(acks=acks)
     if is_given("compression"):
         cluster = cluster.having(compression_type=compression)
-    sender = Sender(cluster, topic, partition, wanted, acks, compression)
+    settings = (cluster, topic, partition, wanted, acks, compression)
+    sender = JsonSender(*settings, is_by_key=by_key) if input_format == "json" else Sender(*settings)
     separator = None if key_separator is None else key_separator.encode()
     with sender.ctrl_c.handled():
         try:

@@ -2,7 +2,7 @@
 
 import signal
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from difflib import get_close_matches
 from functools import partial
@@ -16,7 +16,8 @@ from automq_broker.commands.common.kafka_client import (
     library,
     translating_errors,
 )
-from automq_broker.commands.common.output import echo
+from automq_broker.commands.common.output import counted, echo
+from automq_broker.commands.produce.json_records import BadLine, Record, record_of
 from automq_broker.kernel.errors import Refused
 
 _ANY_PARTITION = -1
@@ -85,7 +86,7 @@ class Sender:
         reports = {"delivery.report.only.error": True, "on_delivery": self._not_delivered}
         admin = cluster.admin()
         with translating_errors(cluster):
-            self.creation_notice = _creation_notice(topic, admin.list_topics(timeout=TIMEOUT_S).topics)
+            self.creation_notice = self._check_topic(topic, admin.list_topics(timeout=TIMEOUT_S).topics)
             self._producer = producer(cluster.config(**more) | reports)
         if self.creation_notice is None:
             _warm_up(self._producer, topic)
@@ -153,6 +154,12 @@ class Sender:
             "bytes_per_s": self.bytes / seconds,
         }
 
+    def _check_topic(self, topic: str, existing: Mapping[str, Any]) -> str | None:
+        """Return what to print if a record is acknowledged, or None if the topic exists already."""
+        if topic in existing:
+            return None
+        return f"topic {topic!r} did not exist, and was created with the broker's defaults{_similar(topic, existing)}"
+
     def _serve(self, serve: Callable[[float], int], timeout_s: float) -> int:
         """Call the producer's `poll` or `flush`, and record a fatal error, such as a denied producer id, as the failure."""
         try:
@@ -187,21 +194,24 @@ class Sender:
                     produce(topic, value, key, partition)
                     queued += 1
         except Refused as refused:
-            codes, code = library().KafkaError, _code_of(refused.__cause__)
-            if code == codes.MSG_SIZE_TOO_LARGE:  # the library's own limit, although this is a broker's error code
-                raise Refused(
-                    f"a record of {len(lines[queued]) - separator_bytes} bytes exceeds the client's limit "
-                    "(MSG_SIZE_TOO_LARGE): raise message.max.bytes in the --command-config file, and the topic's "
-                    "max.message.bytes"
-                ) from refused
-            if code == codes._UNKNOWN_PARTITION:
-                self.failure = self.failure or f"topic {topic} has no partition {partition}"
-            elif code != codes._FATAL:
-                raise
+            self._not_queued(refused, f"a record of {len(lines[queued]) - separator_bytes} bytes", partition)
         finally:
             self.records += queued
             self.bytes += sum(map(len, lines[:queued])) - queued * separator_bytes
         return queued
+
+    def _not_queued(self, refused: Refused, what: str, partition: int) -> None:
+        """Raise Refused for a record that the producer has not taken, unless the producer as a whole has failed."""
+        codes, code = library().KafkaError, _code_of(refused.__cause__)
+        if code == codes.MSG_SIZE_TOO_LARGE:  # the library's own limit, although this is a broker's error code
+            raise Refused(
+                f"{what} exceeds the client's limit (MSG_SIZE_TOO_LARGE): raise message.max.bytes in the "
+                "--command-config file, and the topic's max.message.bytes"
+            ) from refused
+        if code == codes._UNKNOWN_PARTITION:
+            self.failure = self.failure or f"topic {self._topic} has no partition {partition}"
+        elif code != codes._FATAL:
+            raise refused
 
     def _not_delivered(self, error: Any, message: Any) -> None:
         size = len(message) + len(message.key() or b"")
@@ -209,6 +219,74 @@ class Sender:
         self.bytes -= size
         self.failed += 1
         self.failure = self.failure or self._explain(error, message.key(), size)
+
+
+class JsonSender(Sender):
+    """Produces a record for each line of JSON. The options --partition and --by-key override a line's partition."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        topic: str,
+        partition: int | None,
+        headers: dict[str, str],
+        acks: str,
+        compression: str,
+        *,
+        is_by_key: bool,
+    ) -> None:
+        self._partition_count = 0
+        super().__init__(cluster, topic, partition, {}, acks, compression)
+        self._keeps_partitions = partition is None and not is_by_key
+        self._headers = list(headers.items())
+        self._lines_done = 0
+
+    def _check_topic(self, topic: str, existing: Mapping[str, Any]) -> None:
+        """Refuse a missing topic. Auto-creation would give a copy neither the partitions nor the configs of its source."""
+        if topic not in existing:
+            raise Refused(
+                f"no topic {topic!r}; create it first, for a copy with the partitions and configs of its source"
+                f"{_similar(topic, existing)}"
+            )
+        self._partition_count = len(existing[topic].partitions)
+
+    def _queue(self, lines: Sequence[bytes], separator: bytes | None) -> int:
+        """See `Sender._queue`. Blank lines are skipped."""
+        first, partition = self._lines_done, self._partition
+        try:
+            with translating_errors(self._cluster), suppress(BufferError):
+                for line in lines:
+                    if line and not line.isspace():
+                        (key, value, headers, _, timestamp), partition = self._parsed(line)
+                        self._produce(
+                            self._topic,
+                            value,
+                            key,
+                            partition,
+                            timestamp=timestamp or 0,
+                            headers=headers + self._headers,
+                        )
+                        self.records += 1
+                        self.bytes += len(key or b"") + len(value or b"")
+                    self._lines_done += 1
+        except Refused as refused:
+            self._not_queued(refused, f"the record of line {self._lines_done + 1}", partition)
+        return self._lines_done - first
+
+    def _parsed(self, line: bytes) -> tuple[Record, int]:
+        """Return the next line's record, and the partition to send it to. Raises Refused."""
+        try:
+            record = record_of(line)
+        except BadLine as bad:
+            raise Refused(f"line {self._lines_done + 1} {bad}") from bad
+        if record.partition is None or not self._keeps_partitions:
+            return record, self._partition
+        if record.partition >= self._partition_count:
+            raise Refused(
+                f"line {self._lines_done + 1} is for partition {record.partition}, but topic {self._topic} has "
+                f"{counted(self._partition_count, 'partition')}: add partitions, or use --by-key"
+            )
+        return record, record.partition
 
 
 def _warm_up(producer: Any, topic: str) -> None:
@@ -221,13 +299,9 @@ def _warm_up(producer: Any, topic: str) -> None:
             producer.list_topics(topic, _WARM_UP_S)
 
 
-def _creation_notice(topic: str, existing: Collection[str]) -> str | None:
-    """Return what to print if a record is acknowledged, or None if the topic exists already."""
-    if topic in existing:
-        return None
+def _similar(topic: str, existing: Collection[str]) -> str:
     similar = get_close_matches(topic, existing, n=1, cutoff=0.8)
-    question = f". Did you mean {similar[0]!r}?" if similar else ""
-    return f"topic {topic!r} did not exist, and was created with the broker's defaults{question}"
+    return f". Did you mean {similar[0]!r}?" if similar else ""
 
 
 def _code_of(error: BaseException | None) -> int | None:
