@@ -21,12 +21,12 @@ HEAD = """# Commands
 `automq COMMAND --help` shows the same text as this page. `--json` selects machine-readable output. A command without a
 usage line takes only options.
 
-- `topic`, `produce`, `consume` and `group` use the Kafka protocol and accept the [client options](#client-options).
-  They need confluent-kafka (the extra [`clients`](../deploy/without-kubernetes.md)). The broker image includes it:
+- Commands with the [client options](#client-options) use the Kafka protocol.
+  Most need confluent-kafka (the extra [`clients`](../deploy/without-kubernetes.md)). The broker image includes it:
   `kubectl exec orders-broker-0 -- automq topic list`.
 - Commands that read the bucket or the WAL need no running broker. They accept the same
   [storage options](#storage-options) as `automq serve`.
-- `automq cluster` uses the brokers' admin API.
+- `automq cluster` uses the brokers' admin API, except for `configs`.
 - `automq up` and `automq-operator` are installed with the operator.
 
 Unless a command says otherwise, the exit codes are:
@@ -43,6 +43,10 @@ Unless a command says otherwise, the exit codes are:
 FLAGS = ("automq topic restore", "--yes"), ("automq topic list", "--json")
 """Single options that the page describes once, each with a command that has it."""
 GROUPS = {
+    "ACL": (
+        "automq acl list",
+        "--principal --topic --group --transactional-id --cluster --prefixed --operation --producer --consumer --host --deny",
+    ),
     "admin": ("automq cluster status", "--admin --token-file --ca-file --data --json"),
     "catalog": (
         "automq tables run",
@@ -50,6 +54,7 @@ GROUPS = {
     ),
     "client": ("automq topic list", "--bootstrap-server --command-config"),
     "link": ("automq link list", "--admin --token-file --ca-file --data --json"),
+    "quota": ("automq quota list", "--user --client-id --ip --default"),
     "source": (
         "automq link create",
         "--source --login --topics --exclude-topics --groups --exclude-groups --acls --from --rate --adopt",
@@ -74,8 +79,8 @@ def main() -> int:
     groups = {}
     for title, (name, group_flags) in GROUPS.items():
         options = _select(leaves[name], group_flags)
-        page += f"\n### {title.capitalize()} options\n{_list(options)}"
-        groups[f"[{title}](#{title}-options)"] = options
+        page += f"\n### {title[0].upper()}{title[1:]} options\n{_list(options)}"
+        groups[f"[{title}](#{title.lower()}-options)"] = options
     page += "".join(_section(name, command, groups | flags) for name, command in leaves.items())
     if PAGE.exists() and PAGE.read_text(encoding="utf-8") == page:
         return 0

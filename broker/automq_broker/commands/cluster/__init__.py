@@ -1,4 +1,4 @@
-"""`automq cluster`: commands that show and manage a cluster through the admin API."""
+"""`automq cluster`: commands that show and manage a cluster through the admin API. `configs` is a Kafka client."""
 
 import click
 
@@ -8,6 +8,7 @@ _SUBCOMMANDS = (
     ("accept-wal-loss", "wal_loss:accept_wal_loss", "Continue without the WAL of a broker or a zone."),
     ("announce-stop", "actions:announce_stop", "Announce that all brokers are about to stop."),
     ("brokers", "views:brokers", "List brokers with their status and partitions."),
+    ("configs", "configs:command", "Show or change cluster, broker and group configs."),
     ("decisions", "views:decisions", "List a broker's recent decisions, newest first."),
     ("drain", "actions:drain", "Move all partitions off a broker."),
     ("erase", "erase:erase", "Erase deleted records from the bucket and the WALs now."),
@@ -29,6 +30,7 @@ _SUBCOMMANDS = (
 Examples:
   automq cluster status                     the `automq up` cluster on ./data, or a broker on 127.0.0.1:9644
   automq cluster brokers --json
+  automq cluster configs --broker 1         a Kafka client, like `automq topic`
   automq cluster drain 3 --wait             move all partitions off broker 3
   automq cluster rebalance --dry-run        show the moves that would balance the load
   automq cluster moves --admin https://broker-0:9644 --token-file token --ca-file ca.pem

@@ -11,6 +11,9 @@ _COMMANDS = {
     "console-producer": "produce",
     "console-consumer": "consume",
     "consumer-groups": "group",
+    "delete-records": "topic",
+    "reassign-partitions": "topic",
+    "client-metrics": "cluster",
 }
 _OPTIONS = {
     "--override": "--set",

@@ -18,8 +18,10 @@ _INTERNAL_PREFIX = "__"
 _SUBCOMMANDS = (
     ("configs", "configs:command", "Show or change a topic's configs."),
     ("delete", "delete:command", "Delete topics with all their records."),
+    ("delete-records", "delete_records:command", "Delete the oldest records of a topic."),
     ("describe", "describe:command", "Show a topic's offsets, durability and non-default configs."),
     ("import", "importing:command", "Copy a topic from a restore point or a backup into a new topic."),
+    ("move", "move:command", "Move a partition to another broker."),
     ("purge", "trash:purge", "Remove a topic from the trash."),
     ("release", "trash:release", "Release the hold that a restore or an undo has set."),
     ("restore", "trash:restore", "Restore a deleted topic from the trash."),

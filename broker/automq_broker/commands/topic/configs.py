@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from automq_broker.commands.common.config_options import delete_option, set_option
 from automq_broker.commands.common.kafka_client import (
     Cluster,
     cluster_options,
@@ -34,10 +35,8 @@ Examples:
 """
 )
 @click.argument("name")
-@click.option("--set", "sets", multiple=True, metavar="KEY=VALUE", help="Set a config. Can be repeated.")
-@click.option(
-    "--delete", "deletes", multiple=True, metavar="KEY", help="Reset a config to its default. Can be repeated."
-)
+@set_option
+@delete_option
 @click.option(
     "--wait",
     "wait_s",
