@@ -7,6 +7,7 @@ reads the WAL and the bucket directly.
 from typing import Final
 
 SUMMARIES: Final = {
+    "acl": "List, add and remove ACLs.",
     "adopt": "Recover a dead broker's WAL into the bucket.",
     "backup": "Copy a restore point to another bucket.",
     "bucket": "Test an object store.",
@@ -23,6 +24,7 @@ SUMMARIES: Final = {
     "point": "Take, list and delete restore points.",
     "policy": "Limit the partitions and retention of topics by name prefix.",
     "produce": "Send each input line to a topic as a record.",
+    "quota": "List, set and remove client quotas.",
     "relay": "Run a relay, which carries client connections between zones through the bucket.",
     "rescue": "Rebuild lost or damaged metadata from the bucket.",
     "restore": "Create a new cluster from a restore point or a backup.",
@@ -31,6 +33,7 @@ SUMMARIES: Final = {
     "tables": "Write topics to Apache Iceberg tables, exactly once.",
     "test-broker": "Run a temporary broker for an application's tests.",
     "topic": "Manage topics and their configs.",
+    "transaction": "List, describe and abort transactions.",
     "users": "Create, list and delete SCRAM users.",
     "verify": "Check that a cluster's bucket or a backup target is consistent.",
     "wal": "Inspect a write-ahead log (WAL), accept a copy, or export it.",
