@@ -121,7 +121,7 @@ def test_runbooks_have_the_standard_sections_and_a_command() -> None:
             text = (RUNBOOKS / shared).read_text()
         assert re.findall(r"^## (.*)$", text, re.MULTILINE) in (HEADINGS, [*HEADINGS, "When to ignore"]), page.name
         check = text.partition("## Check")[2].partition("## Action")[0]
-        assert re.search(r"^```bash\n(kubectl |kafka-)|In Prometheus[:,]", check, re.MULTILINE), (
+        assert re.search(r"^```bash\n(kubectl |automq |kafka-)|In Prometheus[:,]", check, re.MULTILINE), (
             f"{page.name}: no command"
         )
 
