@@ -57,11 +57,10 @@ spec:
                   gets the brokers' `num.partitions`, and an existing topic keeps its count.
               config:
                 type: object
-                description: 'Topic configs, as in `kafka-configs --entity-type topics`, given as strings, numbers, booleans
-                  or lists. The operator reverts changes that clients make to these configs. It leaves other configs alone
-                  and lists them in status.otherConfig. For a second copy in another zone, set `min.insync.replicas: 2` or
-                  `automq.durability: regional`. A new topic gets the brokers'' `default.replication.factor`, so a value of
-                  2 or more there also copies it.'
+                description: 'Kafka''s topic configs, given as strings, numbers, booleans or lists. The operator reverts changes
+                  that clients make to these configs. It leaves other configs alone and lists them in status.otherConfig.
+                  For a second copy in another zone, set `min.insync.replicas: 2` or `automq.durability: regional`. A new
+                  topic gets the brokers'' `default.replication.factor`, so a value of 2 or more there also copies it.'
                 default: {}
                 additionalProperties:
                   x-kubernetes-preserve-unknown-fields: true
@@ -347,11 +346,10 @@ spec:
                   gets the brokers' `num.partitions`, and an existing topic keeps its count.
               config:
                 type: object
-                description: 'Topic configs, as in `kafka-configs --entity-type topics`, given as strings, numbers, booleans
-                  or lists. The operator reverts changes that clients make to these configs. It leaves other configs alone
-                  and lists them in status.otherConfig. For a second copy in another zone, set `min.insync.replicas: 2` or
-                  `automq.durability: regional`. A new topic gets the brokers'' `default.replication.factor`, so a value of
-                  2 or more there also copies it.'
+                description: 'Kafka''s topic configs, given as strings, numbers, booleans or lists. The operator reverts changes
+                  that clients make to these configs. It leaves other configs alone and lists them in status.otherConfig.
+                  For a second copy in another zone, set `min.insync.replicas: 2` or `automq.durability: regional`. A new
+                  topic gets the brokers'' `default.replication.factor`, so a value of 2 or more there also copies it.'
                 default: {}
                 additionalProperties:
                   x-kubernetes-preserve-unknown-fields: true

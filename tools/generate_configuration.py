@@ -25,7 +25,7 @@ CONFIGURATION = """# Configuration
 
 Settings have the same names as in Kafka and AutoMQ where those exist. The sources of a value are, in order of precedence:
 
-1. dynamic configs (`kafka-configs.sh`) of this broker, then of the cluster, for settings that can be changed at runtime;
+1. dynamic configs (`automq cluster configs`) of this broker, then of the cluster, for settings that can be changed at runtime;
 2. command-line options: `--set key=value` and the shorthands `--data`, `--port`, `--admin-port`, `--bucket` and `--wal`;
 3. environment variables: `AUTOMQ_` followed by the name in upper case, with underscores for dots;
 4. a Java properties file: `--config FILE`, or the file named by `AUTOMQ_CONFIG`;

@@ -24,5 +24,5 @@ def check_deletable(state: StateTables, name: str) -> None:
         raise ClientFault(
             ErrorCode.TOPIC_DELETION_DISABLED,
             f"Topic '{name}' is protected from deletion. To delete it, first set its config {PROTECTION_CONFIG} to "
-            f"false: kafka-configs --alter --topic {name} --add-config {PROTECTION_CONFIG}=false",
+            f"false: automq topic configs {name} --set {PROTECTION_CONFIG}=false",
         )

@@ -221,7 +221,7 @@ def check_group_configs(state: StateTables, upserts: Mapping[str, str]) -> None:
         raise ClientFault(
             ErrorCode.INVALID_CONFIG,
             f"{DEAD_LETTER_TOPIC} needs {SHARE_VERSION} {_DEAD_LETTERS_LEVEL}. Raise it first: "
-            f"kafka-features upgrade --feature {SHARE_VERSION}={_DEAD_LETTERS_LEVEL}",
+            "`automq cluster finish-upgrade`",
         )
 
 

@@ -456,7 +456,7 @@ class _Planner:
                 "transactions or share groups; raise metadata.version and share.version again if they were higher"
                 if has_new_levels
                 else "objects do not know feature levels: transactions and the newer group protocols are off until "
-                "`kafka-features upgrade --release-version 4.3`",
+                "`automq cluster finish-upgrade`",
             ]
         self._notes.append(
             "nodes, their volumes and leases are forgotten: each broker registers again at its next start"

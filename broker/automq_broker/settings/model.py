@@ -411,12 +411,12 @@ def load_settings(
     if settings.topics.default_durability or settings.topics.internal_durability:
         raise Refused(
             f"{DEFAULT_CONFIG} and {INTERNAL_CONFIG} are stored in the cluster's metadata, so that all brokers agree: "
-            "set them with kafka-configs --entity-type brokers --entity-default"
+            "set them with `automq cluster configs --set`"
         )
     if settings.topics.trash_retention_ms is not None:
         raise Refused(
             f"{RETENTION_CONFIG} is stored in the cluster's metadata, so that all brokers agree: "
-            "set it with kafka-configs --entity-type brokers --entity-default"
+            "set it with `automq cluster configs --set`"
         )
     _check_kafka_variables(variables, {each.key for layer in layers for each in layer})
     return settings

@@ -45,7 +45,7 @@ class AutoMQTopicSpec(Part):
     If unset, a new topic gets the brokers' `num.partitions`, and an existing topic keeps its count.
     """
     config: Configs = {}
-    """Topic configs, as in `kafka-configs --entity-type topics`, given as strings, numbers, booleans or lists.
+    """Kafka's topic configs, given as strings, numbers, booleans or lists.
 
     The operator reverts changes that clients make to these configs. It leaves other configs alone and lists them in
     status.otherConfig.

@@ -84,11 +84,12 @@ def test_kafkas_tools_show_why_they_are_refused(brokers):
     assert f"retention.ms of at most {HOUR}" in tool(one, CONFIGS, f"{alter} --add-config retention.ms=-1")
     assert f"the cluster's default, {48 * HOUR}" in tool(two, CONFIGS, f"{alter} --delete-config retention.ms")
     assert tool(two, CONFIGS, f"{alter} --add-config automq.deletion.protection=true") == ""
-    advice = f"{alter} --add-config automq.deletion.protection=false"
-    assert f"kafka-configs {advice}" in tool(three, TOPICS, "--delete --topic shop.a")
+    unprotect = f"{alter} --add-config automq.deletion.protection=false"
+    refusal = tool(three, TOPICS, "--delete --topic shop.a")
+    assert "automq topic configs shop.a --set automq.deletion.protection=false" in refusal
     client = admin_of(one)
     assert client.delete_topics(["shop.a"])["shop.a"].exception().args[0].code() == KafkaError.TOPIC_DELETION_DISABLED
-    assert tool(one, CONFIGS, advice) == tool(two, TOPICS, "--delete --topic shop.a") == ""
+    assert tool(one, CONFIGS, unprotect) == tool(two, TOPICS, "--delete --topic shop.a") == ""
 
 
 def test_concurrent_requests_to_all_brokers_fill_the_limit_exactly(brokers):

@@ -34,7 +34,7 @@ _STILL_S = 10.0
 _WITHOUT_GROUP = {"enable_auto_commit": False, "enable_auto_offset_store": False}
 _REFILL_MS = 20
 """How long librdkafka stops fetching when its queue is full. Its default of 1 s is ten times as long as the queue lasts."""
-_HELD = "an open transaction holds back the rest: `kafka-transactions describe-producers` shows its producer"
+_HELD = "an open transaction holds back the rest: `automq transaction find-hanging --all` shows its producer"
 _UNREADABLE = "the brokers' logs and `automq verify` show what cannot be read"
 _NOT_JOINED = (
     "--timeout expired before the group assigned its partitions, so there may be unread records: a killed "

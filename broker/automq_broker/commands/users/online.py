@@ -72,8 +72,8 @@ def list_all(cluster: Cluster) -> list[CredentialSummary]:
         ).result()
         if AclOperation.DESCRIBE not in (rights.authorized_operations or ()):
             raise Refused(
-                "listing users requires the Describe permission on the cluster (kafka-acls --operation "
-                "Describe --cluster)"
+                "listing users requires the Describe permission on the cluster (automq acl add --cluster "
+                "--operation Describe)"
             )
         users = admin.describe_user_scram_credentials(request_timeout=cluster.timeout_s()).result()
     return sorted(

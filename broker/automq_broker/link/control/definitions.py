@@ -113,8 +113,9 @@ def missing_transactions(context: Context) -> api.LinkProblem | None:
     """Return the problem of a cluster whose transaction.version is too low for links."""
     if features.transaction_version(context.metadata.state):
         return None
-    advice = f"kafka-features --bootstrap-server HOST:PORT upgrade --feature {features.TRANSACTION_VERSION}=2"
-    return problem("", "FeatureDisabled", f"links need transactions: run `{advice}` against this cluster")
+    return problem(
+        "", "FeatureDisabled", "links need transactions: run `automq cluster finish-upgrade` against this cluster"
+    )
 
 
 async def _put(context: Context, wanted: api.WantedLink) -> None:

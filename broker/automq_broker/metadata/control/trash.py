@@ -130,7 +130,7 @@ def _check_may_rename(state: StateTables, command: RestoreTopic, trashed: Trashe
         why = (
             f"broker {node_id} is uploading it, or a transaction in it is open. Try again. If this outlasts "
             "transaction.max.timeout.ms, the transaction hangs: restore the topic under its old name, which never "
-            "waits, and run kafka-transactions find-hanging"
+            "waits, and run `automq transaction find-hanging`"
         )
     raise ClientFault(
         trash.NOT_SETTLED, f"Partition {trashed.name}-{stream.partition} cannot get another name yet: {why}."

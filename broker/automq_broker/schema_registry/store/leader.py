@@ -68,7 +68,7 @@ class Leader:
         kind = CoordinatorSpec(
             topic=SCHEMAS_TOPIC,
             what="subjects",
-            remedy=f"kafka-delete-records for {SCHEMAS_TOPIC}",
+            remedy=f"automq topic delete-records {SCHEMAS_TOPIC} --accept-loss",
             new_machine=Machine,
             encode=lambda row: row,
             decode=records.decode,

@@ -74,7 +74,7 @@ _REASONS: tuple[tuple[str, str], ...] = (
         "log.dir log.dirs metadata.log.dir",
     ),
     (
-        "quotas are set with kafka-configs and refill continuously, so there are no sampling windows",
+        "quotas are set with `automq quota` and refill continuously, so there are no sampling windows",
         "quota.* controller.quota.* client.quota.*",
     ),
     (

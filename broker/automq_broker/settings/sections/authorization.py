@@ -17,7 +17,7 @@ class AccessSettings(Group):
         "",
         meaning=(
             "Set this to org.apache.kafka.metadata.authorizer.StandardAuthorizer to enforce ACLs, which you "
-            "manage with kafka-acls."
+            "manage with `automq acl`."
         ),
         why="Empty by default, as in Kafka: every client that can connect and authenticate may do everything.",
     )

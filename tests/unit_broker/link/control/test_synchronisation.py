@@ -170,7 +170,7 @@ def test_a_link_that_cannot_work_is_refused():
         assert await world.apply(topics=("*",)) == "InvalidLink"
         await world.cluster.control.submit(SetConfigs(**_FEATURES, upserts={features.TRANSACTION_VERSION: "0"}))
         refused = (await world.other.act(api.LinksRequest(apply=(wanted(),)))).refused["old"]
-        assert "upgrade --feature transaction.version=2" in refused.message
+        assert "automq cluster finish-upgrade" in refused.message
         assert all(each.is_closed for each in world.sources.opened)
 
     run(scenario)

@@ -75,7 +75,7 @@ def _check_stall(topic: str, partition: int, quiet_s: float, is_at_stable_end: b
     if is_at_stable_end and quiet_s > _TRANSACTION_S:
         raise Refused(
             f"a transaction is open in {topic}-{partition}, and may still change its keys. Stop its producer, and wait "
-            "until the transaction ends; `kafka-transactions describe-producers` shows it"
+            "until the transaction ends; `automq transaction find-hanging --all` shows it"
         )
     if quiet_s > DEADLINE_S:
         raise Refused(f"no records of {topic}-{partition} arrived for {DEADLINE_S:g} s; see `automq cluster status`")
