@@ -34,6 +34,30 @@ def test_references_to_the_manual_exist():
     assert not broken, "\n".join(broken)
 
 
+JAVA_TOOL = re.compile(
+    r"\bkafka-(acls|configs|topics|transactions|features|groups|storage|cluster\.sh|get-offsets|delete-records|log-dirs"
+    r"|leader-election|reassign-partitions|client-metrics|delegation-tokens|metadata-\w+|console-[\w-]+"
+    r"|(consumer|share|streams)-groups|streams-application-reset|[\w-]+-perf-test|[\w-]+\.sh)\b"
+)
+ABOUT_JAVA_TOOLS = {
+    "docs/concepts/differences-from-kafka.md",
+    "docs/reference/link-logins.md",  # its commands run against the Kafka cluster that a migration leaves
+    "docs/reference/protocol.md",
+}
+
+
+def test_no_guide_needs_a_java_tool():
+    """The image has none. Only pages about Kafka's tools and migrations, and the design decisions, name them."""
+    guides = [file for file in files() if name(file).startswith(("README", "docs/", "charts/", "examples/"))]
+    found = [
+        f"{name(file)}: {tool[0]}"
+        for file in guides
+        if name(file) not in ABOUT_JAVA_TOOLS and not name(file).startswith("docs/decisions/")
+        for tool in JAVA_TOOL.finditer(file.read_text(errors="replace"))
+    ]
+    assert found == []
+
+
 def test_the_manual_is_within_its_word_budget():
     """Words are counted as by `wc -w`. Meet the budget by removing subjects, not by compressing sentences."""
     assert sum(len(page.read_text().split()) for page in MANUAL) <= WORDS_MAX
