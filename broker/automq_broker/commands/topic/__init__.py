@@ -19,15 +19,15 @@ _SUBCOMMANDS = (
     ("configs", "configs:command", "Show or change a topic's configs."),
     ("delete", "delete:command", "Delete topics with all their records."),
     ("delete-records", "delete_records:command", "Delete the oldest records of a topic."),
-    ("describe", "describe:command", "Show a topic's offsets, durability and non-default configs."),
-    ("import", "importing:command", "Copy a topic from a restore point or a backup into a new topic."),
+    ("describe", "describe:command", "Show a topic's offsets, durability and own configs."),
+    ("import", "importing:command", "Copy a topic from a restore point or backup to a new one."),
     ("move", "move:command", "Move a partition to another broker."),
     ("purge", "trash:purge", "Remove a topic from the trash."),
     ("release", "trash:release", "Release the hold that a restore or an undo has set."),
     ("restore", "trash:restore", "Restore a deleted topic from the trash."),
     ("rewind", "rewind:command", "Put a compacted topic back to a time."),
     ("trash", "trash:list_trash", "List deleted topics that can be restored."),
-    ("undelete", "undelete:command", "Bring back records that retention or DeleteRecords removed."),
+    ("undelete", "undelete:command", "Bring back records that retention or a client removed."),
 )
 """The subcommands in other modules, which are slow to import."""
 

@@ -43,7 +43,7 @@ from automq_broker.kernel.errors import Refused
 def command(
     cluster: Cluster, names: tuple[str, ...], urls: tuple[str, ...], admin_ca_file: Path | None, as_json: bool
 ) -> None:
-    """Show a topic's offsets, durability and non-default configs.
+    """Show a topic's offsets, durability and own configs.
 
     It also says if the topic has a hold after a restore, or is protected from deletion.
 

@@ -38,7 +38,7 @@ Examples:
 def command(
     cluster: Cluster, names: tuple[str, ...], is_all: bool, since: int | None, dry_run: bool, as_json: bool
 ) -> None:
-    """Bring back records that retention or DeleteRecords removed.
+    """Bring back records that retention or a client removed.
 
     They get their old offsets, and no group is moved. If the topic's retention is still lower than before, the topic is
     put on hold.

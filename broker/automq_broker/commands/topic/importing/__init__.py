@@ -34,7 +34,7 @@ Examples:
 @click.option("--dry-run", is_flag=True, help="Check the import, and show what it would copy.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def command(**options: Any) -> None:
-    """Copy a topic from a restore point or a backup into a new topic.
+    """Copy a topic from a restore point or backup to a new one.
 
     The records keep their offsets, and the topic its configs, except for a table. Open transactions are aborted. No
     users, ACLs or group offsets are copied. Repeat it with the same --point to resume it.
