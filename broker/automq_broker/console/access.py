@@ -9,6 +9,7 @@ from automq_broker.console.kafka.client import Client
 from automq_broker.console.sessions import AccessPolicy
 from automq_broker.contract.http_hosts import is_loopback
 from automq_broker.handlers.context import Authorizer
+from automq_broker.handlers.listener_auth import SaslLogins
 from automq_broker.kafka_client.properties import ClusterEndpoint
 from automq_broker.kafka_client.sasl import MECHANISMS
 from automq_broker.kernel.errors import Refused
@@ -26,7 +27,12 @@ _LOOPBACK_OF = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 def console_access(
-    settings: Settings, metadata: Metadata, token: Token | None, authorizer: Authorizer, tls_of: TlsOf
+    settings: Settings,
+    metadata: Metadata,
+    token: Token | None,
+    authorizer: Authorizer,
+    tls_of: TlsOf,
+    logins: SaslLogins | None = None,
 ) -> AccessPolicy:
     """Return the console's access rules. Raises Refused if there is no client listener.
 
@@ -51,6 +57,7 @@ def console_access(
         takes_remote_passwords=settings.node.console_mode == "login",
         admits=token.admits if token else None,
         is_bound_to_hosts=partial(_is_bound_to_hosts, authorizer),
+        credentials_of=partial(logins.credentials_of, listener.name) if logins else None,
     )
 
 

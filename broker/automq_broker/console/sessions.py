@@ -1,6 +1,7 @@
 """Signs users in to the web console and keeps their sessions until they expire.
 
-A session is identified by a random key that the page sends as a bearer token.
+A session is identified by a random key that the page sends as a bearer token. It ends with its credential:
+`Sessions.verified` checks that before each call.
 
 The console uses no cookies, because browsers send them to every port of a host, and with requests that other pages
 trigger.
@@ -60,6 +61,8 @@ class AccessPolicy:
 
     Brokers would match them against the console's address, not the browser's.
     """
+    credentials_of: Callable[[str], object] | None = None
+    """Returns a value that changes whenever the listener may accept other passwords for a user."""
 
 
 class Credentials(Question):
@@ -91,6 +94,9 @@ class _Session:
     visitor: Visitor
     ends_at: float
     expiry: asyncio.TimerHandle
+    has_password: bool
+    accepted_for: object = field(default=None, repr=False)
+    """The result of `AccessPolicy.credentials_of` when the broker last accepted the password."""
 
 
 class Sessions:
@@ -103,6 +109,25 @@ class Sessions:
         self._access = access
         self._sessions: dict[str, _Session] = {}
         self._failures = RateLimitedLog(audit, "console login failed")
+
+    async def verified(self, authorization: str) -> Visitor | None:
+        """Like `visitor`, but first end the session if the broker no longer accepts its password or access token.
+
+        Raises Retry if the broker does not respond.
+        """
+        session = self._sessions.get(authorization)
+        if session is not None and (client := session.visitor.client) and client is not self._access.shared:
+            # COST: a login takes a TLS handshake, so a password is checked again only after its credential has changed.
+            # ORDER: read before the login, so that the next call notices a change during the login.
+            credentials_of = self._access.credentials_of
+            stored = credentials_of(session.visitor.user) if credentials_of and session.has_password else None
+            if stored is None or stored != session.accepted_for:
+                try:
+                    await client.check_login()
+                    session.accepted_for = stored
+                except ClientFault:
+                    self.end(authorization)
+        return self.visitor(authorization)
 
     def visitor(self, authorization: str) -> Visitor | None:
         """Return the user for an Authorization header, or None if sign-in is required."""
@@ -132,7 +157,8 @@ class Sessions:
         audit.info("console login", extra={"user": "(token)" if given.token else visitor.user, "address": address})
         self._evict_if_full()
         authorization, ends_at = f"Bearer {secrets.token_urlsafe(32)}", asyncio.get_running_loop().time() + LIFETIME_S
-        self._sessions[authorization] = _Session(visitor, ends_at, self._expiry(authorization, ends_at))
+        expiry = self._expiry(authorization, ends_at)
+        self._sessions[authorization] = _Session(visitor, ends_at, expiry, has_password=not given.access_token)
         return authorization
 
     def end(self, authorization: str) -> None:

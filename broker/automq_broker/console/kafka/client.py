@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
+from uuid import UUID
 
 from automq_broker.concurrency.time_slicer import Priority, TimeSlicer, run_sliced
 from automq_broker.console.values import ROW_COST
@@ -11,7 +12,7 @@ from automq_broker.kafka_client.connection import Address, ClientProfile, Connec
 from automq_broker.kafka_client.properties import ClusterEndpoint
 from automq_broker.kafka_client.sasl import Login, log_in
 from automq_broker.kernel.addresses import host_and_port
-from automq_broker.kernel.errors import Retry
+from automq_broker.kernel.errors import Refused, Retry
 from automq_broker.kernel.steps import mapped
 from automq_broker.wire.apis.k03_metadata import MetadataRequest, MetadataRequestTopic
 from automq_broker.wire.frames import WireError
@@ -33,16 +34,15 @@ _VERSIONS: Final = {
 }  # fmt: skip
 """The version used for each API.
 
-Brokers keep serving released versions, so the console does not negotiate. These versions identify topics by name, not
-by id.
+Brokers keep serving released versions, so the console does not negotiate. These versions can identify topics by name.
 """
 _RANGES: Final = {api: (version, version) for api, version in _VERSIONS.items()}
 _FRAME_BYTES_MAX: Final = 32 << 20
 _REUSE_S: Final = 60.0
 """How long a connection is reused.
 
-This bounds the time until a deleted user or changed password takes effect, and until a closed page's connections are
-closed.
+This bounds the time until a closed page's connections are closed, and until `automq console` notices that its own
+credential is no longer valid.
 """
 
 
@@ -104,11 +104,32 @@ class Client:
             named = await run_sliced(mapped(lambda name: MetadataRequestTopic(name=name), topics, ROW_COST))
         return await self.send_request(MetadataRequest(topics=named, allow_auto_topic_creation=False))
 
-    async def topic(self, name: str) -> Any:
-        """Return metadata for one topic. Raises ClientFault if the topic does not exist or the user may not see it."""
-        metadata = await self.metadata([name])
+    async def topic(self, name: str, *, with_rights: bool = False) -> Any:
+        """Return metadata for one topic. Raises ClientFault if the topic does not exist or the user may not see it.
+
+        `with_rights` adds the user's authorized operations on the topic and on the cluster.
+        """
+        request = MetadataRequest(topics=[MetadataRequestTopic(name=name)], allow_auto_topic_creation=False)
+        request.include_topic_authorized_operations = request.include_cluster_authorized_operations = with_rights
+        metadata = await self.send_request(request)
         checked_topic(metadata.topics[0], name)
         return metadata
+
+    async def check_topic_id(self, name: str, expected: UUID) -> None:
+        """Raise Refused if the topic with this name has another id, and ClientFault if there is none."""
+        if (await self.topic(name)).topics[0].topic_id != expected:
+            raise Refused(f'another topic has taken the name "{name}" since this dialog opened; nothing was changed')
+
+    async def check_login(self) -> None:
+        """Authenticate on a new connection. Raises ClientFault if the broker no longer accepts the credentials.
+
+        An open connection proves nothing, because brokers keep it open when its credential is changed or deleted.
+        """
+        fresh = Client(self._target, self._login)
+        try:
+            await fresh.metadata([])
+        finally:
+            fresh.close()
 
     def close(self) -> None:
         """Close the idle connections."""
