@@ -11,18 +11,19 @@ Such a request has no other resource.
 """
 
 from typing import Final
+from uuid import UUID
 
-from automq_broker.contract.admin.trash import TrashedTopic
+from automq_broker.contract.admin.trash import PurgeRequest, RestoreRequest, TrashedTopic
 from automq_broker.contract.trash import RETENTION_CONFIG
 
 PREFIX: Final = "trash:"
 
 RESTORE: Final = "restore"
-"""The entry that restores a topic. Its value is a `RestoreRequest` as JSON."""
+"""The entry that restores a topic. Its value is a `CheckedRestore` as JSON."""
 PURGE: Final = "purge"
-"""The entry that purges a topic. Its value is a `PurgeRequest` as JSON."""
+"""The entry that purges a topic. Its value is a `CheckedPurge` as JSON."""
 RELEASE: Final = "release"
-"""The entry that releases the hold of the existing topic NAME. Its value is ignored."""
+"""The entry that releases the hold of the existing topic NAME. Its value is empty, or the id that the topic must have."""
 
 HOLD_MEANING: Final = "retention and compaction are paused since a restore or an undo"
 _SAME_NAME_ADVICE: Final = (
@@ -30,6 +31,22 @@ _SAME_NAME_ADVICE: Final = (
     "of a newer topic with this name."
 )
 _NEW_NAME_ADVICE: Final = "Groups have their offsets under the new name. Subscribe the consumers to it."
+
+
+class CheckedPurge(PurgeRequest):
+    """A purge that is refused unless the topic was deleted at `deleted_ms`, if that is given.
+
+    A topic keeps its id when it is restored and deleted again, so the id alone does not identify what a user saw.
+    """
+
+    deleted_ms: int | None = None
+
+
+class CheckedRestore(RestoreRequest):
+    """A restore with the condition of `CheckedPurge`. With `swapped_id`, only that topic may be moved to the trash."""
+
+    deleted_ms: int | None = None
+    swapped_id: UUID | None = None
 
 
 def client_advice(old_name: str, name: str) -> str:

@@ -12,10 +12,9 @@ from uuid import UUID
 from pydantic import ValidationError
 
 from automq_broker.contract.admin import Question
-from automq_broker.contract.admin.trash import PurgeRequest, RestoreRequest
 from automq_broker.contract.config_rows import ConfigRow, ConfigSource, ConfigType
 from automq_broker.contract.trash import RETENTION_CONFIG
-from automq_broker.contract.trash_resource import PREFIX, PURGE, RELEASE, RESTORE
+from automq_broker.contract.trash_resource import PREFIX, PURGE, RELEASE, RESTORE, CheckedPurge, CheckedRestore
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, check_topic, may_create_topic, topic_named
 from automq_broker.handlers.common.new_topics import wait_served
 from automq_broker.handlers.common.trash import TrashActions, described, not_in_trash
@@ -106,7 +105,7 @@ async def act(request: IncrementalAlterConfigsRequest, context: RequestContext) 
 
 
 async def _restore(actions: TrashActions, old_name: str, value: str, context: RequestContext) -> None:
-    request = _parsed(RestoreRequest, value)
+    request = _parsed(CheckedRestore, value)
     name = request.name or old_name
     require(Operation.READ, old_name, context.allows(Operation.READ, topic_named(old_name)))
     require(Operation.CREATE, name, may_create_topic(name, context))
@@ -116,33 +115,42 @@ async def _restore(actions: TrashActions, old_name: str, value: str, context: Re
         _require_delete(name, context)
     if partitions := await _partitions_in_trash(request, old_name, context):
         context.charge_mutations(partitions, strict_since=0)
+        if request.swapped_id not in (None, context.services.metadata.state.topic_ids.get(name)):
+            raise _replaced(name)
     await actions.restore(request.model_copy(update={"name": name}))
     await wait_served(name, deadline_of(_LEADERS_TIMEOUT_MS), context)
 
 
 async def _purge(actions: TrashActions, name: str, value: str, context: RequestContext) -> None:
-    request = _parsed(PurgeRequest, value)
+    request = _parsed(CheckedPurge, value)
     _require_delete(name, context)
     await _partitions_in_trash(request, name, context)
     await actions.purge(request.topic_id)
 
 
-async def _release(actions: TrashActions, name: str, _: str, context: RequestContext) -> None:
+async def _release(actions: TrashActions, name: str, expected_id: str, context: RequestContext) -> None:
     require(Operation.ALTER_CONFIGS, name, context.allows(Operation.ALTER_CONFIGS, topic_named(name)))
     await context.services.catch_up()
     topic_id = context.services.metadata.state.topic_ids.get(name)
     if topic_id is None:
         raise ClientFault(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
+    if expected_id not in ("", str(topic_id)):
+        raise _replaced(name)
     await actions.release(topic_id)
+
+
+def _replaced(name: str) -> ClientFault:
+    return ClientFault(ErrorCode.UNKNOWN_TOPIC_ID, f"The topic '{name}' was deleted or replaced meanwhile.")
 
 
 _ACTIONS = {RESTORE: _restore, PURGE: _purge, RELEASE: _release}
 
 
-async def _partitions_in_trash(request: RestoreRequest | PurgeRequest, name: str, context: RequestContext) -> int:
+async def _partitions_in_trash(request: CheckedRestore | CheckedPurge, name: str, context: RequestContext) -> int:
     """Bring the metadata up to date, and return the topic's partition count, or 0 if it is not in the trash.
 
-    SAFETY: raises ClientFault if the topic had another name than the one for which the client was authorized.
+    SAFETY: raises ClientFault if the topic had another name than the one for which the client was authorized, or was
+    deleted at another time than the request says. The caller must not await before it acts.
     """
     await context.services.catch_up()
     state = context.services.metadata.state
@@ -150,6 +158,8 @@ async def _partitions_in_trash(request: RestoreRequest | PurgeRequest, name: str
         return 0
     if trashed.name != name:
         raise not_in_trash(request.topic_id)
+    if request.deleted_ms not in (None, trashed.deleted_ms):
+        raise ClientFault(ErrorCode.UNKNOWN_TOPIC_ID, f"The topic '{name}' was restored and deleted again meanwhile.")
     return len(state.stored_topics[request.topic_id].streams)
 
 
