@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from automq_broker.console.matching import Substring
 from automq_broker.console.values import Json, Name
 from automq_broker.contract.admin import Question
 from automq_broker.kernel.errors import ClientFault
@@ -26,13 +27,13 @@ _SHOWN_BYTES_MAX: Final = 1 << 20
 _SCANNED_MAX: Final = 20_000
 _SCANNED_BYTES_MAX: Final = 8 << 20
 _DECOMPRESSED_BYTES_MAX: Final = 8 << 20
-_DECODING_S_MAX: Final = 1.0
+_EXAMINING_S_MAX: Final = 1.0
 
 
 class Filter(Question):
     """The substrings that a record's key, value and headers must all contain to match a search in the web console.
 
-    A header is matched as `name=value`.
+    A header is matched as `name=value`, and as `name: value`, which a record's dialog shows.
     """
 
     key: Name = ""
@@ -64,7 +65,7 @@ class _BudgetUsed:
     scanned: int = 0
     skipped: int = 0
     scanned_bytes: int = 0
-    decoding_s: float = 0.0
+    examining_s: float = 0.0
     is_stopped: bool = False
 
 
@@ -77,7 +78,7 @@ class Scan:
     def __init__(self, wanted: Filter, topic: str = "") -> None:
         self._topic = topic
         self._substrings = {
-            part: text.encode() for part, text in (("key", wanted.key), ("value", wanted.value)) if text
+            part: Substring(text) for part, text in (("key", wanted.key), ("value", wanted.value)) if text
         }
         self._header = wanted.header.encode()
         self._spent = _BudgetUsed()
@@ -97,7 +98,7 @@ class Scan:
         spent = self._spent
         is_full = spent.matches >= MATCHES_MAX or spent.shown_bytes >= _SHOWN_BYTES_MAX
         is_long = spent.scanned + spent.skipped >= _SCANNED_MAX or spent.scanned_bytes >= _SCANNED_BYTES_MAX
-        return is_full or is_long or spent.decoding_s >= _DECODING_S_MAX or spent.is_stopped
+        return is_full or is_long or spent.examining_s >= _EXAMINING_S_MAX or spent.is_stopped
 
     def stop(self, note: str) -> None:
         """Add a note and end the step. Used after a failure, which may have taken a long time."""
@@ -161,15 +162,17 @@ class Scan:
     def _examine(self, partition: int, record: Record, decode: Decode | None) -> None:
         self._spent.scanned += 1
         self._spent.scanned_bytes += _size(record)
+        began = time.monotonic()
         if self._matches(record, decode):
             self._spent.matches += 1
             self.records.append(self._shown(partition, record, decode))
+        self._spent.examining_s += time.monotonic() - began
 
     def _matches(self, record: Record, decode: Decode | None) -> bool:
-        headers = (name.encode() + b"=" + (value or b"") for name, value in record.headers)
+        headers = (name.encode() + mark + (value or b"") for name, value in record.headers for mark in (b"=", b": "))
         if self._header and not any(self._header in each for each in headers):
             return False
-        return all(text in self._searched(record, part, decode) for part, text in self._substrings.items())
+        return all(text.is_in(self._searched(record, part, decode)) for part, text in self._substrings.items())
 
     def _searched(self, record: Record, part: str, decode: Decode | None) -> bytes:
         """Return the bytes to search: the decoded JSON if there is any, as the page shows it, or else the raw bytes."""
@@ -180,9 +183,7 @@ class Scan:
         data = getattr(record, part)
         if decode is None or data is None:
             return None
-        began = time.monotonic()
         decoded = decode(data, dict(record.headers).get(f"__{part}_schema_id"), f"{self._topic}-{part}")
-        self._spent.decoding_s += time.monotonic() - began
         # Report that decoding failed, or an empty result would be misleading. One note is enough: each record shows its
         # own error.
         if decoded and decoded.error and not self.notes:
