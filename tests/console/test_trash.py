@@ -60,7 +60,11 @@ def test_a_swap_and_a_purge_need_delete_and_a_release_needs_alter_configs(secure
     assert user.ask("trash")["topics"] == []
     assert user.status("release-hold", topic="stock") == 403
     secured.allow("swapper", "ALTER_CONFIGS", "TOPIC", "stock")
-    assert user.ask("release-effect", topic="stock") == {"text": "Retention deletes no record now."}
+    assert user.ask("release-effect", topic="stock") == {
+        "text": "Retention deletes no record now.",
+        "deletes_records": False,
+        "configs": {"cleanup.policy": "delete", "retention.ms": "604800000", "retention.bytes": "-1"},
+    }
     user.ask("release-hold", topic="stock")
     assert not user.ask("topic-safeguards", topic="stock")["is_held"]
     for event in ("topic deleted", "topic purged"):

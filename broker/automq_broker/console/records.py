@@ -7,6 +7,7 @@ skips aborted records, and its ranges must end at the last stable offset.
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
+from uuid import UUID
 
 from pydantic import Field
 
@@ -32,20 +33,28 @@ Decoding = Callable[[Scan, int, memoryview, int, int], Awaitable[int]]
 class Read(TopicRequest):
     """A web console request to search the next part of a topic's records.
 
-    `ranges` holds (partition, start offset, exclusive end offset).
+    `ranges` holds (partition, start offset, exclusive end offset) in the topic with the id `topic_id`.
     """
 
     ranges: list[tuple[Index, Offset, Offset]] = Field(max_length=1000)
     filter: Filter = Filter()
+    topic_id: UUID | None = None
 
 
 async def read(client: Client, requested: Read, decoding: Decoding | None = None) -> Json:
-    """Run one step of a search. Return its matches and the `ranges` that remain for the next step."""
+    """Run one step of a search. Return its matches and the `ranges` that remain for the next step.
+
+    If another topic has taken the name, the result has only `is_recreated`.
+    """
+
+    def is_recreated(metadata: Any) -> bool:
+        return requested.topic_id not in (None, metadata.topics[0].topic_id)
+
+    if is_recreated(metadata := await client.topic(requested.topic)):
+        return {"is_recreated": True}
     left = {index: (start, end) for index, start, end in requested.ranges}
     scan = Scan(requested.filter, requested.topic)
-    for address, ranges in _by_leader(
-        await leaders(await client.topic(requested.topic)), requested.topic, left
-    ).items():
+    for address, ranges in _by_leader(await leaders(metadata), requested.topic, left).items():
         if scan.is_spent:
             break
         out_of_range: dict[TopicPartition, Address] = {}
@@ -62,6 +71,9 @@ async def read(client: Client, requested: Read, decoding: Decoding | None = None
                 left[row.partition_index] = await _scan(scan, row, start, end, decoding), end
         for (_, index), log_start in (await list_offsets(client, out_of_range, EARLIEST)).items():
             left[index] = _skip_deleted(scan, index, *ranges[index], log_start)
+    # A fetch names the topic, so its records may be of a topic that was created after the first check.
+    if scan.records and requested.topic_id and is_recreated(await client.topic(requested.topic)):
+        return {"is_recreated": True}
     return {
         "records": scan.records,
         "scanned": scan.scanned,

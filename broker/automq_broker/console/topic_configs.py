@@ -5,8 +5,10 @@ from typing import Any, Final
 
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.values import Json, Name, TopicRequest
-from automq_broker.contract import durability_report
+from automq_broker.contract import durability_report, trash_resource
+from automq_broker.contract.trash import RETENTION_CONFIG
 from automq_broker.kafka_client.connection import checked_topic
+from automq_broker.kernel.errors import ClientFault
 from automq_broker.metadata.configs import table
 from automq_broker.metadata.configs.topic import ALL_CONFIGS, DURABILITY
 from automq_broker.metadata.configs.values import TopicConfig
@@ -21,6 +23,9 @@ _TOPIC_RESOURCE: Final = 2
 _SET_FOR_TOPIC: Final = 1
 _MS_PER: Final = {"minutes": 60_000, "hours": 3_600_000}
 _SET, _DELETE = 0, 1
+_SETTABLE: Final = {
+    name: config for name, config in ALL_CONFIGS.items() if name not in table.TABLE_CONFIGS or config in table.SUPPORTED
+}
 
 
 class Configure(TopicRequest):
@@ -37,9 +42,20 @@ async def configs(client: Client, request: TopicRequest) -> Json:
     described = {row.name: _config(row) for row in await config_rows(client, request.topic) if not row.read_only}
     if DURABILITY.name not in described:  # brokers leave it out unless it is chosen or named
         described |= {row.name: _config(row) for row in await config_rows(client, request.topic, [DURABILITY.name])}
-    # Brokers describe a table config only where it is set, but the user must be able to set it here.
-    unset = [_unset(config) for config in table.SUPPORTED if config.name not in described]
-    return {"configs": [*described.values(), *unset]}
+    # Brokers describe the configs that Kafka lacks only where they are set, but the user must be able to set them here.
+    defaults = {name: config.default for name, config in _SETTABLE.items() if name not in described}
+    if RETENTION_CONFIG in defaults:
+        defaults |= await _trash_retention(client, request.topic)
+    return {"configs": [*described.values(), *(_unset(_SETTABLE[name], value) for name, value in defaults.items())]}
+
+
+async def _trash_retention(client: Client, topic: str) -> dict[str, str]:
+    """Return the entry with the time for which the topic would stay in the trash, or nothing if it cannot be read."""
+    try:
+        rows = await config_rows(client, trash_resource.PREFIX + topic)
+    except ClientFault:
+        return {}
+    return {row.name: row.value for row in rows if row.name == RETENTION_CONFIG}
 
 
 async def durability(client: Client, request: TopicRequest) -> Json:
@@ -76,20 +92,24 @@ def _config(row: Any) -> Json:
         "is_set": is_set,
         "default": _inherited(row) if is_set else row.value,
         "description": description,
-        # Brokers accept Kafka's replication, segment file and tiered storage configs only for compatibility.
-        "has_effect": not (description.startswith("No effect") or row.name.startswith("remote.")),
+        "has_effect": _has_effect(row.name, description),
     }
 
 
-def _unset(config: TopicConfig) -> Json:
+def _unset(config: TopicConfig, default: str) -> Json:
     return {
         "name": config.name,
-        "value": config.default,
+        "value": default,
         "is_set": False,
-        "default": config.default,
+        "default": default,
         "description": config.doc,
-        "has_effect": True,
+        "has_effect": _has_effect(config.name, config.doc),
     }
+
+
+def _has_effect(name: str, description: str) -> bool:
+    """Brokers accept Kafka's replication, segment file and tiered storage configs only for compatibility."""
+    return not (description.startswith("No effect") or name.startswith("remote."))
 
 
 def _inherited(row: Any) -> str | None:

@@ -9,12 +9,14 @@ from pydantic import Field
 
 from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.console.kafka.client import Client
+from automq_broker.console.rights import denied
 from automq_broker.console.values import ROW_COST, EmptyRequest, Json, Name
 from automq_broker.contract.admin import Question
 from automq_broker.kafka_client.connection import checked
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.kernel.steps import mapped
 from automq_broker.security import scram
+from automq_broker.security.acl_mistakes import mistake_in
 from automq_broker.wire.apis import k29_describe_acls as k29
 from automq_broker.wire.apis import k30_create_acls as k30
 from automq_broker.wire.apis import k31_delete_acls as k31
@@ -22,6 +24,7 @@ from automq_broker.wire.apis import k48_describe_client_quotas as k48
 from automq_broker.wire.apis import k49_alter_client_quotas as k49
 from automq_broker.wire.apis import k50_describe_user_scram_credentials as k50
 from automq_broker.wire.apis import k51_alter_user_scram_credentials as k51
+from automq_broker.wire.apis.k60_describe_cluster import DescribeClusterRequest
 from automq_broker.wire.codes import ErrorCode
 
 _ANY: Final = 1
@@ -82,7 +85,7 @@ class SetQuotas(Question):
 
 
 async def listing(client: Client, _: EmptyRequest) -> Json:
-    """Return all SCRAM credentials (without secrets), ACLs and quotas.
+    """Return all SCRAM credentials (without secrets), ACLs and quotas, and the operations `denied` on the cluster.
 
     The lists need different permissions. One that is unavailable is None, with the reason in `unavailable`. Raises
     ClientFault if none is available.
@@ -111,7 +114,8 @@ async def listing(client: Client, _: EmptyRequest) -> Json:
             ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
             "users and ACLs need the DESCRIBE permission on the cluster, and quotas need DESCRIBE_CONFIGS",
         )
-    return {**found, "unavailable": unavailable}
+    cluster = await client.send_request(DescribeClusterRequest(include_cluster_authorized_operations=True))
+    return {**found, "unavailable": unavailable, "denied": denied(cluster.cluster_authorized_operations)}
 
 
 async def _credentials(client: Client) -> list[Json]:
@@ -217,7 +221,10 @@ async def _upsert(client: Client, request: SetPassword, mechanism: scram.Mechani
 
 
 async def create_acls(client: Client, request: CreateAcls) -> Json:
-    """Create ACLs. One that already exists is not an error."""
+    """Create ACLs. One that already exists is not an error. If one would match nothing, none is created."""
+    for acl in request.acls:
+        if mistake := mistake_in(acl.resource_type, acl.resource_name, acl.pattern_type, acl.host):
+            raise ClientFault(ErrorCode.INVALID_REQUEST, mistake)
     creations = [
         k30.AclCreation(
             resource_type=acl.resource_type,

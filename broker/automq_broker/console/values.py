@@ -2,6 +2,7 @@
 
 import json
 from typing import Annotated, Any, Final, Literal
+from uuid import UUID
 
 from pydantic import Field, ValidationError
 
@@ -28,6 +29,7 @@ _VALIDATION_MESSAGES: Final = {
     "less_than_equal": "must be at most {le:,.0f}",
     "greater_than_equal": "must be at least {ge:,.0f}",
     "int_type": "must be a whole number",
+    "string_pattern_mismatch": "contains a character that is not allowed",
     "string_too_short": "must not be empty",
     "string_too_long": "must have at most {max_length:,} characters",
 }
@@ -35,6 +37,8 @@ _VALIDATION_MESSAGES: Final = {
 
 `less_than` omits its bound, the protocol's integer limit, which is far above the broker's.
 """
+_LABELS: Final = {"time_ms": "time", "since_ms": "time", "bytes_per_s": "ingest", "retention_s": "retention"}
+"""The forms' names for the fields whose own names have a unit."""
 
 
 class EmptyRequest(Question):
@@ -42,9 +46,13 @@ class EmptyRequest(Question):
 
 
 class TopicRequest(Question):
-    """The body of a web console request about one topic, which it names."""
+    """The body of a web console request about one topic, which it names.
+
+    `expected_id` is the id of the topic that a dialog showed. The call is refused if the name belongs to another topic.
+    """
 
     topic: TopicName
+    expected_id: UUID | None = None
 
 
 class Load(Question):
@@ -82,8 +90,10 @@ def validation_message(error: ValidationError) -> str:
         if fault["type"] in _VALIDATION_MESSAGES
         else fault["msg"]
     )
-    field = " ".join(part for part in fault["loc"] if isinstance(part, str))
-    return f"{field or 'body'}: {words}"
+    field = next((part for part in reversed(fault["loc"]) if isinstance(part, str)), "body")
+    if field in ("time_ms", "since_ms") and fault["type"] == "greater_than_equal":
+        words = "must not be before 1970"
+    return f"{_LABELS.get(field, field).replace('_', ' ')}: {words}"
 
 
 def json_text(value: Any) -> Steps[str]:
