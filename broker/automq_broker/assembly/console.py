@@ -31,6 +31,7 @@ from automq_broker.engine.engine import Engine
 from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.handlers.context import Authorizer
 from automq_broker.handlers.controller_rpc import DESCRIBE_ACTIVITY
+from automq_broker.handlers.listener_auth import SaslLogins
 from automq_broker.kernel.errors import Refused
 from automq_broker.link.control.views import LinkViews
 from automq_broker.network.server import Server
@@ -55,6 +56,7 @@ class BrokerConsole:
     settings: Settings
     token: Token | None
     authorizer: Authorizer
+    logins: SaslLogins
     engine: Engine
     server: Server
     meters: RequestMeters
@@ -133,7 +135,9 @@ class BrokerConsole:
         )
         given = self.settings.schema_registry
         registry = Registry(given.url, given.credentials_file, given.ca_file) if given.url else None
-        access = console_access(self.settings, self.engine.metadata, self.token, self.authorizer, self._tls_of)
+        access = console_access(
+            self.settings, self.engine.metadata, self.token, self.authorizer, self._tls_of, self.logins
+        )
         return Console(access, views.view, registry, self.schemas)
 
     def _tls_of(self, listener: str) -> Callable[[], ssl.SSLContext]:

@@ -123,6 +123,8 @@ class CallDispatcher:
             return await self._schema_call(name, body, visitor.client, visitor.user)
         question, work = KAFKA_CALLS[name]
         requested = question.model_validate_json(body)
+        if isinstance(requested, TopicRequest) and requested.expected_id is not None:
+            await visitor.client.check_topic_id(requested.topic, requested.expected_id)
         if isinstance(requested, records.Read):
             async with self._scans:
                 decoding = partial(self._decoding.read, visitor.user) if self._decoding else None
