@@ -100,7 +100,7 @@ class Console:
         authorization = request.headers.get("authorization", "")
         if name in SESSION_CALLS:
             return await self._session_call(name, request, authorization)
-        if (visitor := self._sessions.visitor(authorization)) is None:
+        if (visitor := await self._sessions.verified(authorization)) is None:
             raise ClientFault(ErrorCode.SASL_AUTHENTICATION_FAILED, "sign in first")
         return await self._calls.answer(name, request.body, visitor)
 
@@ -111,7 +111,7 @@ class Console:
         if name == "logout":
             self._sessions.end(authorization)
             return {}
-        visitor = self._sessions.visitor(authorization)
+        visitor = await self._sessions.verified(authorization)
         return {
             "takes_password": bool(self._access.mechanisms),
             "takes_oauth": self._access.oauth_name_claim is not None,

@@ -5,11 +5,12 @@ from typing import Any
 from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.console.kafka.client import TIMEOUT_MS, Client, TopicPartition, leaders
 from automq_broker.console.kafka.offsets import EARLIEST, LATEST, list_offsets
+from automq_broker.console.rights import denied_on_topic
 from automq_broker.console.values import ROW_COST, EmptyRequest, Index, Json, Name, Offset, TopicRequest
 from automq_broker.kafka_client.connection import checked, checked_topic
 from automq_broker.kernel.steps import mapped
 from automq_broker.wire.apis.k19_create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from automq_broker.wire.apis.k20_delete_topics import DeleteTopicsRequest
+from automq_broker.wire.apis.k20_delete_topics import DeleteTopicsRequest, DeleteTopicState
 from automq_broker.wire.apis.k37_create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 
 
@@ -48,7 +49,7 @@ def _summary(topic: Any) -> Json:
 
 async def partitions(client: Client, request: Partitions) -> Json:
     """Return the leader and offsets of each partition. Offsets are null if no leader reports them."""
-    metadata = await client.topic(request.topic)
+    metadata = await client.topic(request.topic, with_rights=True)
     served = await leaders(metadata)
     starts = await list_offsets(client, served, EARLIEST)
     answering, is_stable = {each: served[each] for each in starts}, request.is_stable
@@ -70,6 +71,7 @@ async def partitions(client: Client, request: Partitions) -> Json:
     topic = metadata.topics[0]
     return {
         "topic_id": str(topic.topic_id),
+        "denied": denied_on_topic(metadata),
         "partitions": await run_sliced(mapped(described, topic.partitions, ROW_COST)),
     }
 
@@ -91,7 +93,9 @@ async def grow(client: Client, request: AddPartitions) -> Json:
 
 
 async def delete(client: Client, request: TopicRequest) -> Json:
-    """Delete a topic with its records."""
-    response = await client.send_request(DeleteTopicsRequest(topic_names=[request.topic], timeout_ms=TIMEOUT_MS))
+    """Delete a topic with its records. The broker gets `expected_id` instead of the name, so it deletes no other topic."""
+    expected_id = request.expected_id
+    topic = DeleteTopicState(name=request.topic) if expected_id is None else DeleteTopicState(topic_id=expected_id)
+    response = await client.send_request(DeleteTopicsRequest(topics=[topic], timeout_ms=TIMEOUT_MS))
     checked_topic(response.responses[0], request.topic)
     return {}

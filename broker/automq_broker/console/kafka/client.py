@@ -24,7 +24,7 @@ _TIMEOUT_S: Final = 12.0
 _SHORT_ATTEMPTS, _SHORT_ATTEMPT_S = 6, 1.5
 _VERSIONS: Final = {
     "Produce": 9, "Fetch": 12, "ListOffsets": 6, "Metadata": 10, "OffsetCommit": 8, "OffsetFetch": 8, "FindCoordinator": 3,
-    "DescribeGroups": 5, "ListGroups": 5, "SaslHandshake": 1, "CreateTopics": 5, "DeleteTopics": 5, "DescribeConfigs": 4,
+    "DescribeGroups": 5, "ListGroups": 5, "SaslHandshake": 1, "CreateTopics": 5, "DeleteTopics": 6, "DescribeConfigs": 4,
     "SaslAuthenticate": 2, "CreatePartitions": 2, "IncrementalAlterConfigs": 1, "DescribeCluster": 0,
     "ConsumerGroupDescribe": 0, "ShareGroupDescribe": 1, "StreamsGroupDescribe": 0, "DescribeShareGroupOffsets": 1,
     "AlterShareGroupOffsets": 0, "DeleteGroups": 2, "DescribeAcls": 3, "CreateAcls": 3, "DeleteAcls": 3,
