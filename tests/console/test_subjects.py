@@ -137,6 +137,8 @@ def test_a_browser_shows_the_differences_between_versions_and_follows_a_referenc
     expect(page.locator("ins").filter(has_text='"name"')).to_contain_text(['"buyer"'])
     expect(page.locator("del").filter(has_text='"note"')).to_have_count(1)
     expect(page.locator(".diff span").filter(has_text='"total"')).to_have_count(1)
+    legend = page.get_by_role("group", name="Legend").locator("span")
+    expect(legend).to_have_text(["− Only in version 1", "+ Only in version 2"])
     assert_accessible(page)
     page.get_by_label("Version").select_option("1")
     expect(page.locator(".diff span").filter(has_text='"note"')).to_have_count(1)

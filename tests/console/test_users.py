@@ -158,7 +158,7 @@ def test_a_user_is_created_authorized_limited_and_deleted_in_the_browser(
     page.get_by_label("Fetch, bytes/s").fill("2048")
     press(page, "Save")
     expect(rows(page, "Quotas").locator("td")).to_contain_text(["10 MiB/s", "2 KiB/s"])
-    rows(page, "Quotas").get_by_role("button").click()
+    rows(page, "Quotas").get_by_role("button", name="Edit").click()
     page.get_by_label("Fetch, bytes/s").clear()
     press(page, "Save")
     expect(column(page, "Quotas", 3)).to_have_text(["–"])

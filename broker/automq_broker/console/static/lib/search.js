@@ -44,7 +44,11 @@ export class Search {
     for (let width = PAGE; this.hasMore && this.records.length < enough && this.scanned < limit;) {
       if (this.#window.length === 0) this.#takeWindow(width);
       const scannedBefore = this.scanned;
-      await this.#readWindow(signal, changed);
+      if (!(await this.#readWindow(signal, changed))) {
+        this.#restart(changed);
+        this.#unread = null;
+        return this.run(signal, changed);
+      }
       // Compaction leaves offset gaps of any size. They are cheap to read, so widen the window faster.
       width = this.scanned === scannedBefore ? width * 4 : Math.min(WINDOW_MAX, width * 2);
     }
@@ -138,11 +142,14 @@ export class Search {
     }
   }
 
+  /** Returns false if the topic was recreated. The live tail also learns that from its next bounds. */
   async #readWindow(signal, changed) {
     const limit = this.scanned + SCANNED_MAX;
     for (let stalls = 0; this.#window.length > 0 && this.records.length < HELD_MAX && this.scanned < limit;) {
       const began = performance.now();
-      const step = await call("records", { topic: this.topic, ranges: this.#window, filter: this.filter }, signal);
+      const asked = { topic: this.topic, topic_id: this.#topicId, ranges: this.#window, filter: this.filter };
+      const step = await call("records", asked, signal);
+      if (step.is_recreated) return false;
       stalls = String(step.ranges) === String(this.#window) ? stalls + 1 : 0;
       if (stalls > STALLS_MAX) throw new Error("the brokers returned no records; a quota may be throttling this user");
       this.#add(step);
@@ -150,6 +157,7 @@ export class Search {
       // Pause for as long as the step took, so that a search uses at most half of the broker's time.
       await pause(stalls ? TAIL_MS : performance.now() - began, signal);
     }
+    return true;
   }
 
   #add({ ranges, scanned, notes, records }) {

@@ -51,6 +51,22 @@ export const principalOf = (user) => USER_PREFIX + user;
 export const userOf = (principal) =>
   principal.startsWith(USER_PREFIX) && principal !== principalOf("*") ? principal.slice(USER_PREFIX.length) : null;
 
+/** Returns why a user cannot act if one of the operations that the action `needs` is `denied`. */
+export function lacking(needs = [], denied = []) {
+  const missing = needs.filter((operation) => denied.includes(operation));
+  return missing.length ? `You lack the permission ${missing.join(" and ")}` : undefined;
+}
+
+/** Whether one of `users` may change users and ACLs. Without ACLs, every user may. Super users are not known here. */
+export function hasAdministrator(users, acls) {
+  if (!acls) return users.length > 0;
+  const isAlter = (acl) => acl.resource_type === CLUSTER && ["All", "Alter"].includes(OPERATIONS[acl.operation]);
+  const having = (permission) => new Set(acls.filter((acl) => isAlter(acl) && acl.permission === permission).map((acl) => acl.principal));
+  const [allowed, refused] = [having(ALLOW), having(DENY)];
+  const isIn = (principals, user) => principals.has(principalOf(user)) || principals.has(principalOf("*"));
+  return users.some((user) => isIn(allowed, user) && !isIn(refused, user));
+}
+
 /** Polls the "users" call. `managed` is the Set of users that the operator manages, or null if that is unknown. */
 export function useSecurity() {
   const canSeeCluster = !useVisitor().why_no_cluster;

@@ -1,10 +1,11 @@
 // A table of client quotas, with the form that sets and removes them.
 import { call } from "../lib/api.js";
 import { plural } from "../lib/format.js";
+import { useReviewed } from "../lib/reviewed.js";
 import { QUOTAS } from "../lib/security.js";
 import { html, useState } from "../lib/ui.js";
-import { Card, Note } from "../parts/blocks.js";
-import { Dialog, Field, Form, numberOrNull, Select } from "../parts/forms.js";
+import { Card, Loaded, Note } from "../parts/blocks.js";
+import { Button, Dialog, Field, Form, numberOrNull, Select } from "../parts/forms.js";
 import { number, Table, text } from "../parts/table.js";
 import { ManagedWarning } from "./user-actions.js";
 
@@ -18,19 +19,24 @@ const entityName = (entity) =>
     .map(([type, label]) => `${label} ${entity[type] ?? "(default)"}`)
     .join(", ");
 
+const limitsOf = (quotas) =>
+  Object.entries(QUOTAS)
+    .filter(([key]) => quotas[key])
+    .map(([key, { title, format }]) => `${title} ${format(quotas[key])}`);
+
 /** Summarizes the quota entries of one user in a line. */
 export function quotaSummary(entries) {
   const { own = [], perClient = [] } = Object.groupBy(entries, ({ entity }) => ("client-id" in entity ? "perClient" : "own"));
-  const limits = Object.entries(QUOTAS)
-    .filter(([key]) => own[0]?.quotas[key])
-    .map(([key, { title, format }]) => `${title} ${format(own[0].quotas[key])}`);
+  const limits = limitsOf(own[0]?.quotas ?? {});
   if (perClient.length) limits.push(`${plural(perClient.length, "quota")} by client ID`);
   return limits.join(" · ") || "–";
 }
 
 /** Shows all quotas, or with `user` those of that user and the defaults for all users. */
-export function Quotas({ security: { quotas, managed, unavailable }, user, onDone }) {
+export function Quotas({ security: { quotas, managed, unavailable, denied }, user, onDone }) {
   const [editing, setEditing] = useState(null);
+  const [removing, setRemoving] = useState(null);
+  const rights = { needs: ["ALTER_CONFIGS"], denied };
   if (!quotas) return html`<${Card} title="Quotas"><${Note} text=${unavailable.quotas} /><//>`;
   const rows = user ? quotas.filter(({ entity }) => entity.user === user || entity.user === null) : quotas;
   const limitColumn = ([key, { title, format }]) =>
@@ -39,25 +45,45 @@ export function Quotas({ security: { quotas, managed, unavailable }, user, onDon
       (row) => row.quotas[key],
       (value) => (value ? format(value) : "–"),
     );
+  const buttons = (_, row) =>
+    html`<div class="row buttons">
+      <${Button} aria-label="Edit quotas of ${entityName(row.entity)}" ...${rights} onClick=${() => setEditing(row)}>Edit<//>
+      <${Button} aria-label="Remove quotas of ${entityName(row.entity)}" ...${rights} onClick=${() => setRemoving(row.entity)}>Remove<//>
+    </div>`;
   const columns = [
-    text("Applies to", (row) => entityName(row.entity)),
+    text("Applies to", (row) => entityName(row.entity), undefined, "name"),
     ...Object.entries(QUOTAS)
       .filter(([, { isForIp }]) => !(user && isForIp))
       .map(limitColumn),
-    text(
-      "Actions",
-      () => "",
-      (_, row) => html`<button aria-label="Edit quotas of ${entityName(row.entity)}" onClick=${() => setEditing(row)}>Edit</button>`,
-      "number",
-    ),
+    text("Actions", () => "", buttons),
   ];
   const own = rows.find(({ entity }) => entity.user === user && !("client-id" in entity)) ?? { entity: { user } };
-  const set = html`<button onClick=${() => setEditing(user ? own : {})}>Set quotas</button>`;
+  const set = html`<${Button} ...${rights} onClick=${() => setEditing(user ? own : {})}>Set quotas<//>`;
   const close = () => setEditing(null);
   return html`<${Card} title=${user && "Quotas"} aside=${set}>
       <${Table} label="Quotas" columns=${columns} rows=${rows} tools=${set} empty="No quotas." searchable=${!user} />
     <//>
-    ${editing && html`<${SetQuotas} ...${editing} managed=${managed} onDone=${onDone} close=${close} />`}`;
+    ${editing && html`<${SetQuotas} ...${editing} managed=${managed} onDone=${onDone} close=${close} />`}
+    ${removing && html`<${RemoveQuotas} entity=${removing} managed=${managed} onDone=${onDone} close=${() => setRemoving(null)} />`}`;
+}
+
+function RemoveQuotas({ entity, managed, onDone, close }) {
+  const isOfEntity = (row) => Object.keys(ENTITY_TYPES).every((type) => row.entity[type] === entity[type]);
+  const reviewed = useReviewed(async (signal) => (await call("users", {}, signal)).quotas?.find(isOfEntity)?.quotas ?? {});
+  function show(quotas) {
+    const keys = Object.keys(quotas);
+    async function remove() {
+      await reviewed.confirm();
+      await call("set-quotas", { entity, quotas: Object.fromEntries(keys.map((key) => [key, null])) });
+      close();
+      onDone();
+    }
+    return html`<${Form} action="Remove" tone="danger" disabled=${!keys.length} onSubmit=${remove}>
+      <${ManagedWarning} user=${entity.user} managed=${managed} />
+      <p>This removes the quotas of <strong>${entityName(entity)}</strong>: ${limitsOf(quotas).join(" · ") || "none are left"}.</p>
+    <//>`;
+  }
+  return html`<${Dialog} title="Remove quotas" onClose=${close}><${Loaded} poll=${reviewed} show=${show} /><//>`;
 }
 
 /** Edits the `quotas` of `entity`. Without an entity, the form asks for one. */
@@ -69,6 +95,8 @@ function SetQuotas({ entity: given, quotas = {}, managed, onDone, close }) {
   async function save(fields) {
     // Send only what changed, so that an empty field never removes a quota that the form did not show.
     const changes = keys.map((key) => [key, numberOrNull(fields[key])]).filter(([key, value]) => value !== (quotas[key] ?? null));
+    const [zero] = changes.find(([, value]) => value === 0) ?? [];
+    if (zero) throw new Error(`the quota "${QUOTAS[zero].title}" must be greater than 0`);
     if (changes.length) await call("set-quotas", { entity, quotas: Object.fromEntries(changes) });
     close();
     onDone();

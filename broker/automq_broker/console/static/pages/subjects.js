@@ -58,8 +58,12 @@ function Schema({ subject, version, base }) {
     const [schema, older] = await Promise.all([get(version), base && get(base)]);
     return { schema, lines: diffLines(printed(older || schema), printed(schema)) };
   }
+  const legend = html`<p class="row" role="group" aria-label="Legend">
+    <span class="badge bad">− Only in version ${base}</span><span class="badge good">+ Only in version ${version}</span>
+  </p>`;
   const show = ({ schema: { id, type, references }, lines }) =>
     html`<${Card} title="Version ${version}" aside="${FORMATS[type] ?? type}, id ${id}">
+        ${base > 0 && legend}
         <div class="diff lines">${lines.map(line)}</div>
       <//>
       ${references.length > 0 && html`<${References} references=${references} />`}`;

@@ -2,9 +2,10 @@
 import { call } from "../lib/api.js";
 import { produceCommand } from "../lib/commands.js";
 import { duration, plural } from "../lib/format.js";
-import { usePoll } from "../lib/poll.js";
+import { useReviewed } from "../lib/reviewed.js";
 import { go } from "../lib/route.js";
 import { html, useState, useVisitor } from "../lib/ui.js";
+import { typedValue } from "../lib/units.js";
 import { Command, Note } from "../parts/blocks.js";
 import { Field, Form, numberOrNull, pairsOf } from "../parts/forms.js";
 import { useSafeguards } from "./trash.js";
@@ -15,20 +16,20 @@ export function CreateTopic() {
     await call("create-topic", {
       topic: name,
       partitions: Number(partitions),
-      configs: Object.fromEntries(pairsOf(configs)),
+      configs: Object.fromEntries(pairsOf(configs).map(([key, value]) => [key, typedValue(key, value)])),
     });
     go("topic", { name, tab: "partitions" });
   }
   return html`<${Form} action="Create" onSubmit=${create}>
     <${Field} label="Name" name="topic" required />
     <${Field} label="Partitions" name="partitions" type="number" min="1" defaultValue="3" required />
-    <${Field} label="Configs, one per line" name="configs" as="textarea" placeholder="retention.ms=86400000" />
+    <${Field} label="Configs, one per line" name="configs" as="textarea" placeholder="retention.ms=7d" />
   <//>`;
 }
 
-export function GrowTopic({ topic, present, onDone, close }) {
+export function GrowTopic({ target, present, onDone, close }) {
   const grow = ({ partitions }) =>
-    call("grow-topic", { topic, partitions: Number(partitions) })
+    call("grow-topic", { ...target, partitions: Number(partitions) })
       .then(onDone)
       .then(close);
   return html`<${Form} action="Add" onSubmit=${grow}>
@@ -37,16 +38,25 @@ export function GrowTopic({ topic, present, onDone, close }) {
   <//>`;
 }
 
-export function DeleteTopic({ topic }) {
+export function DeleteTopic({ target }) {
+  const { topic } = target;
   const [typed, setTyped] = useState("");
-  const remove = () => call("delete-topic", { topic }).then(() => go("topics"));
-  const trash = usePoll((signal) => call("trash", { topic }, signal));
+  // Apache Kafka has no trash, so the dialog also works if that call fails.
+  const trash = useReviewed(
+    (signal) => call("trash", { topic }, signal).catch(() => ({})),
+    (found) => found.retention_ms,
+  );
+  async function remove() {
+    await trash.confirm();
+    await call("delete-topic", target);
+    go("topics");
+  }
   const isProtected = useSafeguards(topic).data?.is_protected;
-  const retentionMs = trash.error ? undefined : trash.data?.retention_ms;
+  const retentionMs = trash.data?.retention_ms;
   const action = retentionMs ? "Move to trash" : retentionMs === 0 ? "Delete permanently" : "Delete";
-  return html`<${Form} action=${action} tone="danger" disabled=${typed !== topic} onSubmit=${remove}>
-    <p>This deletes <strong>${topic}</strong> and all its records. ${wayBack(retentionMs)}</p>
-    <${Note} text=${isProtected && "The topic is protected. Remove its config automq.deletion.protection first."} />
+  return html`<${Form} action=${action} tone="danger" disabled=${!trash.data || typed !== topic} onSubmit=${remove}>
+    <p>This deletes <strong>${topic}</strong> and all its records. ${trash.data && wayBack(retentionMs)}</p>
+    <${Note} text=${isProtected && "The topic is protected. Turn off automq.deletion.protection on its Configs tab first."} />
     <${Field} label="Type the topic's name" onInput=${(event) => setTyped(event.target.value)} />
   <//>`;
 }
@@ -57,12 +67,12 @@ function wayBack(retentionMs) {
   return `You can restore it from the trash for ${duration(retentionMs / 1000)}, unless the trash fills up first.`;
 }
 
-export function SendRecord({ topic, onDone }) {
+export function SendRecord({ target, onDone }) {
   const [sent, setSent] = useState(null);
   const visitor = useVisitor();
   async function send({ key, value, headers, partition, tombstone }) {
     setSent(null);
-    const record = { topic, key: key || null, value: tombstone ? null : value, headers: pairsOf(headers) };
+    const record = { ...target, key: key || null, value: tombstone ? null : value, headers: pairsOf(headers) };
     const place = await call("send", { ...record, partition: numberOrNull(partition) });
     setSent({ ...place, command: produceCommand(visitor, { ...record, ...place }) });
     onDone(place);

@@ -17,7 +17,7 @@ import { DeleteTopic, GrowTopic, SendRecord } from "./topic-actions.js";
 import { TopicDurability } from "./topic-durability.js";
 import { TopicTable } from "./topic-table.js";
 import { sizeColumns } from "./topics.js";
-import { TopicHold } from "./trash.js";
+import { DeletedTopicNote, TopicHold } from "./trash.js";
 import { TopicRemoved } from "./undelete.js";
 
 const TABS = { records: "Records", partitions: "Partitions", groups: "Groups", configs: "Configs" };
@@ -31,20 +31,24 @@ export function Topic({ name, tab: requested }) {
   const sizes = useSizes(name);
   const [sent, setSent] = useState(null);
   const partitions = poll.data?.partitions;
-  const given = { topic: name, disabled: !partitions };
+  // A dialog's calls name the `target`, so they are refused if another topic takes the name while the dialog is open.
+  const target = { topic: name, expected_id: poll.data?.topic_id };
+  const given = { pinned: { target }, disabled: !partitions, denied: poll.data?.denied };
   function show() {
     if (tab === "partitions") return html`<${Partitions} rows=${partitions} sizes=${sizes} />`;
     if (tab === "groups") return html`<${TopicGroups} topic=${name} />`;
-    return tab === "configs" ? html`<${Configs} topic=${name} />` : html`<${Records} topic=${name} sent=${sent} />`;
+    return tab === "configs" ? html`<${Configs} topic=${name} action=${given} />` : html`<${Records} topic=${name} sent=${sent} />`;
   }
   return html`<${Heading} title=${name} about=${partitions && summary(partitions, [...(sizes?.values() ?? [])])}>
-      <${Action} label="Delete topic" content=${DeleteTopic} ...${given} />
-      <${Action} label="Add partitions" content=${GrowTopic} present=${partitions?.length} onDone=${poll.refresh} ...${given} />
-      <${Action} label="Produce a record" tone="primary" content=${SendRecord} onDone=${setSent} ...${given} />
+      <${Action} label="Delete topic" needs=${["DELETE"]} content=${DeleteTopic} ...${given} />
+      <${Action} label="Add partitions" needs=${["ALTER"]} content=${GrowTopic} present=${partitions?.length}
+        onDone=${poll.refresh} ...${given} />
+      <${Action} label="Produce a record" tone="primary" needs=${["WRITE"]} content=${SendRecord} onDone=${setSent} ...${given} />
     <//>
+    ${poll.error && html`<${DeletedTopicNote} topic=${name} />`}
     <${TopicDurability} topic=${name} />
-    <${TopicHold} topic=${name} />
-    <${TopicRemoved} key=${name} topic=${name} />
+    <${TopicHold} topic=${name} action=${given} />
+    <${TopicRemoved} key=${name} topic=${name} action=${given} />
     <${LinkedTopicNote} topic=${name} />
     <${TopicTable} topic=${name} />
     <${Tabs} label="Topic" tabs=${TABS} current=${tab} href=${(each) => link("topic", { name, tab: each })} />

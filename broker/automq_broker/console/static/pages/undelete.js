@@ -2,13 +2,14 @@
 import { call } from "../lib/api.js";
 import { bytes, dateTime, plural, sum } from "../lib/format.js";
 import { SLOW_POLL_MS, usePoll } from "../lib/poll.js";
+import { useReviewed } from "../lib/reviewed.js";
 import { html, useState } from "../lib/ui.js";
-import { Badge, Note } from "../parts/blocks.js";
+import { Badge, Loaded, Note } from "../parts/blocks.js";
 import { Action, Form } from "../parts/forms.js";
 
 const amount = (removed) => `${plural(removed.records_max, "record")} (${bytes(removed.size_bytes)})`;
 
-export function TopicRemoved({ topic }) {
+export function TopicRemoved({ topic, action }) {
   const { data, refresh } = usePoll(
     (signal) => call("removed-records", { topic }, signal),
     () => SLOW_POLL_MS,
@@ -23,18 +24,31 @@ export function TopicRemoved({ topic }) {
   html`<div class="row" role="group" aria-label="Removed records">
     <${Badge} tone="warn">Removed<//>
     <span class="muted">Up to ${amount(data)} can be brought back until ${dateTime(data.deadline_ms)}.</span>
-    <${Action} label="Undelete records" content=${Undelete} removed=${data} onDone=${done} />
+    <${Action} label="Undelete records" needs=${["READ", "DELETE", "ALTER_CONFIGS"]} content=${Undelete} onDone=${done} ...${action} />
   </div>`}`;
 }
 
-function Undelete({ removed, onDone, close }) {
-  const { topic } = removed;
+function Undelete({ target, ...given }) {
+  const reviewed = useReviewed(
+    (signal) => call("removed-records", target, signal),
+    ({ records_max, removed_ms, former_configs }) => [records_max, removed_ms, former_configs],
+  );
+  const show = (removed) =>
+    removed.records_max
+      ? html`<${UndeleteForm} target=${target} removed=${removed} confirm=${reviewed.confirm} ...${given} />`
+      : html`<p>There are no longer any records to bring back.</p>`;
+  return html`<${Loaded} poll=${reviewed} show=${show} />`;
+}
+
+function UndeleteForm({ target, removed, confirm, onDone, close }) {
+  const { topic } = target;
   const former = Object.entries(removed.former_configs).map(([name, value]) => `${name}=${value}`);
   const hold = former.length > 0 && `Retention is lower than before (${former.join(", ")}). The topic is on hold until you release it.`;
   async function undelete() {
     // The groups are read first, because the undeletion ends the list of removed offsets.
-    const missed = await call("missed-records", { topic });
-    const { advice } = await call("undelete-records", { topic });
+    const missed = await call("missed-records", target);
+    await confirm();
+    const { advice } = await call("undelete-records", target);
     close();
     onDone({ ...missed, advice, hold });
   }

@@ -2,6 +2,7 @@
 import { call } from "../lib/api.js";
 import { count, dateTime, plural, sum } from "../lib/format.js";
 import { SLOW_POLL_MS, usePoll } from "../lib/poll.js";
+import { useReviewed } from "../lib/reviewed.js";
 import { go } from "../lib/route.js";
 import { html, useState } from "../lib/ui.js";
 import { Card, Loaded, Note } from "../parts/blocks.js";
@@ -25,20 +26,22 @@ export function UndoReset({ name, hasMembers, onDone, close }) {
     onDone();
     close();
   };
-  return html`<${Plan} key=${since} name=${name} since=${since} onChoose=${setSince} hasMembers=${hasMembers} onDone=${done} />`;
+  // The plan is loaded again when the consumers have stopped, because they commit until then.
+  return html`<${Plan} key="${since} ${hasMembers}" name=${name} since=${since} onChoose=${setSince} hasMembers=${hasMembers} onDone=${done} />`;
 }
 
 function Plan({ name, since, onChoose, hasMembers, onDone }) {
-  const poll = usePoll(
-    (signal) => call("undo-plan", { group: name, since_ms: since }, signal),
-    () => SLOW_POLL_MS,
-  );
+  const reviewed = useReviewed((signal) => call("undo-plan", { group: name, since_ms: since }, signal));
   function show({ changes, partitions }) {
     if (!changes.length) return html`<p>No offsets of this group were reset or deleted within the trash's time.</p>`;
     const chosen = since ?? changes.find((each) => each.is_chosen)?.time_ms ?? "";
     const options = changes.map((each) => [each.time_ms, `${dateTime(each.time_ms)}: ${KINDS[each.kind]} by ${each.by}`]);
     const expired = sum(partitions, (row) => row.expired);
-    const undo = () => call("undo-reset", { group: name, since_ms: chosen }).then(onDone);
+    async function undo() {
+      await reviewed.confirm();
+      await call("undo-reset", { group: name, since_ms: chosen });
+      onDone();
+    }
     return html`<${Form} action="Undo" tone="danger" disabled=${hasMembers || !partitions.length} onSubmit=${undo}>
       <${Note} text=${hasMembers && "The group has members. Stop its consumers before you undo a reset."} />
       <${Note} text=${expired > 0 && `The log no longer has ${plural(expired, "record")} after the former offsets.`} />
@@ -48,7 +51,7 @@ function Plan({ name, since, onChoose, hasMembers, onDone }) {
       <p>The group reads the records that it has missed, and repeats those that it has read since.</p>
     <//>`;
   }
-  return html`<${Loaded} poll=${poll} show=${show} />`;
+  return html`<${Loaded} poll=${reviewed} show=${show} />`;
 }
 
 export function DeletedGroups() {

@@ -1,7 +1,8 @@
 // The forms that create a user, change its password and delete it.
 import { call } from "../lib/api.js";
 import { go, link } from "../lib/route.js";
-import { html, useState } from "../lib/ui.js";
+import { hasAdministrator } from "../lib/security.js";
+import { html, useState, useVisitor } from "../lib/ui.js";
 import { Note, UnencryptedWarning } from "../parts/blocks.js";
 import { Field, Form, Select } from "../parts/forms.js";
 
@@ -10,12 +11,25 @@ const MANAGED = `The operator (or another client of POST /v1/users) manages this
   password and to the ACLs and quotas that it set. Edit the AutoMQUser resource instead.`;
 const MAYBE_MANAGED = `The console cannot check whether an AutoMQUser resource manages this user. If one does, the operator
   will undo changes to the password and to the ACLs and quotas that it set.`;
+const LOCK_OUT = `After this, no user with a password will have the permission ALTER on the cluster. Unless a super user or a
+  user of OAuth or certificates can sign in, nobody can manage users and ACLs any more.`;
 
 export const userLink = (name) => html`<a href=${link("user", { name })}>${name}</a>`;
 
 /** Warns that the operator will undo a change to `user`. `managed` is null if the console cannot tell. */
 export const ManagedWarning = ({ user, managed }) =>
   user && html`<${Note} text=${managed ? managed.has(user) && MANAGED : MAYBE_MANAGED} />`;
+
+/** Warns if a change leaves no administrator. The change deletes the user `deleted`, or replaces all ACLs with `acls`. */
+export function LockOutWarning({ security, deleted, acls = security.acls }) {
+  const { name } = useVisitor();
+  const users = [name, ...(security.credentials ?? []).map(({ user }) => user)];
+  const remaining = users.filter((user) => user !== deleted);
+  const hadOne = deleted === name || hasAdministrator(users, security.acls);
+  return html`<${Note} text=${hadOne && !hasAdministrator(remaining, acls) && LOCK_OUT} />`;
+}
+
+const OwnUserWarning = ({ user }) => html`<${Note} text=${useVisitor().name === user && "This is your own user, so you will be signed out."} />`;
 
 const PasswordFields = () =>
   html`<${UnencryptedWarning} />
@@ -57,16 +71,19 @@ export function SetPassword({ user, managed, close }) {
   }
   return html`<${Form} action="Change" onSubmit=${change}>
     <${ManagedWarning} user=${user} managed=${managed} />
-    <p>New connections need the new password at once. Open connections stay open.</p>
+    <${OwnUserWarning} user=${user} />
+    <p>New connections need the new password at once, and the user's console sessions end. Open connections stay open.</p>
     <${PasswordFields} />
   <//>`;
 }
 
-export function DeleteUser({ user, managed, onDone, close }) {
+export function DeleteUser({ user, security, managed, onDone, close }) {
   const [typed, setTyped] = useState("");
   const remove = () => call("delete-user", { user }).then(close).then(onDone);
   return html`<${Form} action="Delete permanently" tone="danger" disabled=${typed !== user} onSubmit=${remove}>
     <${ManagedWarning} user=${user} managed=${managed} />
+    <${OwnUserWarning} user=${user} />
+    <${LockOutWarning} security=${security} deleted=${user} />
     <p>This deletes the SCRAM credentials of <strong>${user}</strong>. Its ACLs and quotas remain until you delete them,
       and would apply to a new user of the same name.</p>
     <${Field} label="Type the user's name" onInput=${(event) => setTyped(event.target.value)} />

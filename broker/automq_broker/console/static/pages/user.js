@@ -10,9 +10,9 @@ import { CreateUser, DeleteUser, ManagedWarning, SetPassword } from "./user-acti
 export function User({ name }) {
   const poll = useSecurity();
   const mechanisms = poll.data?.credentials?.filter(({ user }) => user === name).map(({ mechanism }) => mechanism);
-  const given = { user: name, managed: poll.data?.managed, onDone: poll.refresh };
+  const given = { user: name, managed: poll.data?.managed, onDone: poll.refresh, needs: ["ALTER"], denied: poll.data?.denied };
   const actions = mechanisms?.length
-    ? html`<${Action} label="Delete user" content=${DeleteUser} ...${given} />
+    ? html`<${Action} label="Delete user" content=${DeleteUser} security=${poll.data} ...${given} />
         <${Action} label="Change password" content=${SetPassword} ...${given} />`
     : html`<${Action} key="create" label="Create credential" content=${CreateUser} ...${given} />`;
   const show = (security) =>

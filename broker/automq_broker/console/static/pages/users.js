@@ -16,7 +16,8 @@ export function Users({ tab: requested }) {
   const poll = useSecurity();
   const View = { users: UserList, acls: Acls, quotas: Quotas }[tab];
   return html`<${Heading} title="Users" about="SCRAM credentials, ACLs and quotas">
-      <${Action} label="Create user" tone="primary" disabled=${!poll.data} content=${CreateUser} managed=${poll.data?.managed} />
+      <${Action} label="Create user" tone="primary" disabled=${!poll.data} needs=${["ALTER"]} denied=${poll.data?.denied}
+        content=${CreateUser} managed=${poll.data?.managed} />
     <//>
     <${Tabs} label="Users" tabs=${TABS} current=${tab} href=${(each) => link("users", { tab: each })} />
     <${Loaded} poll=${poll} show=${(security) => html`<${View} security=${security} onDone=${poll.refresh} />`} />`;
