@@ -2,6 +2,10 @@
 
 import base64
 import json
+import os
+import pty
+import subprocess
+import sys
 import uuid
 from collections.abc import Iterator
 
@@ -127,3 +131,22 @@ def test_a_malformed_or_validate_only_request_changes_nothing(broker, shell):
     assert code_of(purge, ("release", "")) == code_of(("purge", "{")) == code_of(("other", "")) == "INVALID_REQUEST"
     assert code_of(purge, others=["trash:other"]) == "TOPIC_EXCEPTION"
     assert len(shell("topic", "trash", "kept", "--json").json) == 1
+
+
+def test_a_purge_is_refused_if_the_topic_was_restored_and_deleted_again_during_the_question(broker, shell):
+    topic_id = deleted(broker, "asked", "a")
+    keyboard, terminal = pty.openpty()
+    command = [sys.executable, "-m", "automq_broker", "topic", "purge", "asked", "--bootstrap-server", broker.bootstrap]
+    with subprocess.Popen(command, stdin=terminal, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as purge:
+        try:
+            assert purge.stdout.read(4) == b"This"
+            assert shell("topic", "restore", "asked").code == 0
+            assert deleted(broker, "asked", "b") == topic_id
+        finally:
+            os.write(keyboard, b"y\n")
+        assert b"nothing was purged" in purge.communicate()[1]
+    os.close(keyboard)
+    os.close(terminal)
+    assert purge.returncode == 1
+    assert shell("topic", "restore", "asked").code == 0
+    assert consume(broker, "asked") == {0: "a", 1: "b"}

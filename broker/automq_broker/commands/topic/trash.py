@@ -130,6 +130,10 @@ def purge(cluster: Cluster, name: str, topic_id: UUID | None, is_all: bool, remo
     topics = _named(cluster, admin, name) if is_all else [_chosen(cluster, admin, name, topic_id)]
     what = name if len(topics) == 1 else f"{len(topics)} topics named {name}"
     confirm(f"purge {what} with all records, which cannot be undone", yes)
+    if not yes:  # a topic keeps its id when it is restored and deleted again
+        now = {(each.topic_id, each.deleted_ms) for each in _named(cluster.with_deadline(), admin, name)}
+        if any((each.topic_id, each.deleted_ms) not in now for each in topics):
+            raise Refused(f"topic {name} was restored or purged meanwhile, so nothing was purged")
     for topic in topics:
         request = PurgeRequest(topic_id=topic.topic_id)
         _act(cluster.with_deadline(), admin, name, trash_resource.PURGE, request.model_dump_json())
