@@ -1,16 +1,19 @@
 """Tests of throttling (KIP-219): a client over its quota gets a throttle time, and is not served for that long."""
 
 import asyncio
+import logging
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from automq_broker.network.config import Limits
+from automq_broker.network.limits.quotas import ClientQuotas
 from automq_broker.security.quotas import Quota, QuotaAlteration, texts_of
 from automq_broker.wire.apis.k00_produce import ProduceRequest, ProduceResponse
 from automq_broker.wire.apis.k12_heartbeat import HeartbeatResponse
-from automq_broker.wire.frames import encode_request
-from fakes.protocol.network_client import Client, RunningServer, running_server
+from automq_broker.wire.frames import RequestHeader, encode_request
+from fakes.protocol.network_client import Client, HandClock, RunningServer, running_server
 from unit_broker.network.server_support import check
 
 HEARTBEAT, PRODUCE = 12, 0
@@ -337,3 +340,24 @@ def test_hours_above_the_quota_of_consumers_are_forgotten_within_minutes() -> No
             assert f.server.quotas._take(Quota.FETCH, "User:ANONYMOUS", "test", 0) == 0
 
     asyncio.run(scenario())
+
+
+def test_the_log_names_a_throttled_client_once_a_minute_and_few_clients_in_all(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    clock = HandClock()
+    quotas, view = ClientQuotas(clock), SimpleNamespace(principal="User:alice")
+    limits = texts_of(QuotaAlteration(ANYBODY, [("producer_byte_rate", 1000.0)]))
+    quotas.hold({text: str(value) for text, value in limits.items()})
+
+    def named(*client_ids: str) -> list[tuple[str, str, str]]:
+        caplog.clear()
+        for each in client_ids:
+            quotas.wait_s(RequestHeader(PRODUCE, 9, 1, each), view, None, 1_000_000, 0)
+        return [(line.user, line.client_id, line.quota) for line in caplog.records]
+
+    caplog.set_level(logging.INFO, "automq.front")
+    assert named("app", "app") == [("User:alice", "app", "producer_byte_rate")]
+    clock.pushed += 61
+    assert len(named("app", "app")) == 1
+    assert len(named(*map(str, range(200)))) < 60

@@ -5,11 +5,15 @@ A client that exceeds a quota gets a throttle time in its response, and its conn
 quotas, nothing is counted.
 """
 
+import logging
 import math
 from collections.abc import Callable, Mapping
 from operator import attrgetter
 from typing import Any, Final, Protocol, TypeVar
 
+from automq_broker.kernel.lru import LruCache
+from automq_broker.kernel.rate_limited_log import RateLimitedLog
+from automq_broker.kernel.recent_time import RecentTime
 from automq_broker.network.config import FETCH, PRODUCE, SHARE_FETCH
 from automq_broker.network.limits.request_timer import timed
 from automq_broker.ports import Clock
@@ -26,6 +30,8 @@ from automq_broker.security.quotas import (
 from automq_broker.security.token_buckets import TokenBuckets
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.frames import RequestHeader
+
+log = logging.getLogger("automq.front")
 
 _MUTATION_ROWS: Final = {CREATE_TOPICS: "topics", DELETE_TOPICS: "responses", CREATE_PARTITIONS: "results"}
 """The response field with the topics' results, for each API that the mutation quota covers."""
@@ -62,6 +68,21 @@ COST: less would cause many small responses, each with its own bucket requests.
 _PERCENT: Final = 100.0
 _SHARES_MAX: Final = 10_000
 NO_LIMIT: Final = 1 << 31
+
+_THROTTLED_MAX: Final = 2000
+_LOG_EVERY_S: Final = 60.0
+_THROTTLED_SHARE: Final = 0.2
+"""A client that waits for a smaller share of its time is not said to lag because of a quota."""
+
+
+class _Throttled:
+    """The recent throttle times of one client under one quota, and when the log may name it again."""
+
+    __slots__ = ("log_at", "waits")
+
+    def __init__(self) -> None:
+        self.waits = RecentTime()
+        self.log_at = -math.inf
 
 
 class QuotaClient(Protocol):
@@ -102,12 +123,16 @@ class ClientQuotas:
         self.table = QuotaTable({})
         self._shares: dict[tuple[Quota, str, str], EffectiveQuota | None] = {}
         self._buckets = {quota: TokenBuckets(burst_s, _MEMORY_S[quota]) for quota, burst_s in _BURST_S.items()}
+        self._throttled: LruCache[tuple[Quota, str, str], _Throttled] = LruCache(_THROTTLED_MAX)
+        """By quota, principal and client id. Under the connection quota, the host takes the principal's place."""
+        self._log = RateLimitedLog(log, "client throttled")
 
     def hold(self, stored: Mapping[str, str]) -> None:
         """Apply the stored quotas from now on. The recorded usage is kept."""
         if self.table.update(stored):
             self.is_on = bool(stored)
             self._shares.clear()
+            self._throttled.clear()
             self.changes += 1
 
     def serve(self, serve: Callable[[RequestHeader, Any, C], Any], header: RequestHeader, request: Any, view: C) -> Any:
@@ -130,7 +155,8 @@ class ClientQuotas:
             amount = {Quota.PRODUCE: bytes_in, Quota.FETCH: bytes_out}.get(quota, 0)
             waits[quota] = self._take(quota, view.principal, client_id, amount)
         longest = max(waits, key=waits.__getitem__)
-        self._note(longest, waits[longest])
+        if waits[longest] > 0:
+            self._note(longest, waits[longest], view.principal or "", (client_id or "")[:NAME_MAX])
         return waits[longest]
 
     def room(self, view: QuotaClient, quota: Quota = Quota.FETCH) -> int:
@@ -140,6 +166,14 @@ class ClientQuotas:
             return NO_LIMIT
         left = self._buckets[quota].left(share.holder, share.limit, self._now())
         return int(max(left, share.limit * _ROOM_LEAST_S))
+
+    def throttling_fetches(self, principal: str, client_id: str) -> str | None:
+        """Return the quota that has delayed a client's fetches for much of the last seconds, or None."""
+        for quota in (Quota.FETCH, Quota.REQUEST):
+            found = self._throttled.peek((quota, principal, client_id[:NAME_MAX]))
+            if found is not None and found.waits.share(self._now()) >= _THROTTLED_SHARE:
+                return quota
+        return None
 
     def try_charge_mutations(self, principal: str, client_id: str, partitions: int, *, is_strict: bool) -> bool:
         """Charge partitions that are to be created or deleted.
@@ -166,7 +200,7 @@ class ClientQuotas:
             bucket.take(host, limit, 1, now)
             return 0.0
         wait_s = min(missing / limit, _LONGEST_S[Quota.CONNECTION])
-        self._note(Quota.CONNECTION, wait_s)
+        self._note(Quota.CONNECTION, wait_s, host)
         return wait_s
 
     def _take(self, quota: Quota, principal: str | None, client_id: str | None, amount: float) -> float:
@@ -188,7 +222,13 @@ class ClientQuotas:
             self._shares[requested] = self.table.of_client(quota, principal.partition(":")[2], client_id)
         return self._shares[requested]
 
-    def _note(self, quota: Quota, wait_s: float) -> None:
-        if wait_s > 0:
-            times, seconds = self.waits[quota]
-            self.waits[quota] = times + 1, seconds + wait_s
+    def _note(self, quota: Quota, wait_s: float, who: str, client_id: str = "") -> None:
+        """Count a throttle, and name the client in the log once a minute."""
+        times, seconds = self.waits[quota]
+        self.waits[quota] = times + 1, seconds + wait_s
+        throttled, now = self._throttled.setdefault((quota, who, client_id), _Throttled()), self._now()
+        throttled.waits.add(now, now + wait_s)
+        if now >= throttled.log_at:
+            throttled.log_at = now + _LOG_EVERY_S
+            client = {"peer": who} if quota is Quota.CONNECTION else {"user": who, "client_id": client_id}
+            self._log.log(now, logging.INFO, **client, quota=quota.value, ms=round(wait_s * 1000))
