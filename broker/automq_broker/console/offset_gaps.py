@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 
 from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.console.kafka import ROW_COST
 from automq_broker.console.kafka.client import Client, TopicPartition
-from automq_broker.console.values import ROW_COST
 from automq_broker.contract.offset_gaps import PREFIX, Gaps, decode
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.wire.apis.k32_describe_configs import DescribeConfigsRequest, DescribeConfigsResource

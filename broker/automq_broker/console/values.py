@@ -6,6 +6,7 @@ from uuid import UUID
 
 from pydantic import Field, ValidationError
 
+from automq_broker.console import kafka
 from automq_broker.contract.admin import Question
 from automq_broker.contract.capacity import BATCH_BYTES_MIN
 from automq_broker.kernel.steps import Steps
@@ -13,8 +14,7 @@ from automq_broker.kernel.steps import Steps
 Json = dict[str, Any]
 """The response of a call. Only pages of the same release read it, so it is not part of `contract`."""
 
-ROW_COST: Final = 3
-"""The cost of converting one row of a request or response; see `kernel.steps`."""
+ROW_COST: Final = kafka.ROW_COST
 _ROWS_PER_STEP: Final = 100
 _compact_json: Final = json.JSONEncoder(separators=(",", ":")).encode
 

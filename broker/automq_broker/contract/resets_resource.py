@@ -25,9 +25,6 @@ CHANGE: Final = "change."
 PARTITION: Final = "partition."
 UNDO: Final = "undo"
 
-CONSOLE_CLIENT_ID: Final = "automq-console"
-"""Every commit of this client is a reset, also on a connection that it has used for one before."""
-
 
 class SavedChange(Answer):
     """A change of a group's offsets that can be undone."""

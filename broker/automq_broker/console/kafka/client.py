@@ -6,8 +6,8 @@ from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from automq_broker.concurrency.time_slicer import Priority, TimeSlicer, run_sliced
-from automq_broker.console.values import ROW_COST
-from automq_broker.contract.resets_resource import CONSOLE_CLIENT_ID
+from automq_broker.console.kafka import ROW_COST
+from automq_broker.contract.console_client import CONSOLE_CLIENT_ID
 from automq_broker.kafka_client.connection import Address, ClientProfile, Connection, checked_topic
 from automq_broker.kafka_client.properties import ClusterEndpoint
 from automq_broker.kafka_client.sasl import Login, log_in

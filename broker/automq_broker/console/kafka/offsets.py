@@ -6,8 +6,8 @@ from itertools import chain
 from typing import Any, Final
 
 from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.console.kafka import ROW_COST
 from automq_broker.console.kafka.client import Client, TopicPartition
-from automq_broker.console.values import ROW_COST
 from automq_broker.kafka_client.connection import Address
 from automq_broker.kernel.errors import Retry
 from automq_broker.wire.apis.k02_list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic

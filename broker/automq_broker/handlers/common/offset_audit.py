@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import Final
 
-from automq_broker.contract.resets_resource import CONSOLE_CLIENT_ID
+from automq_broker.contract.console_client import CONSOLE_CLIENT_ID
 from automq_broker.groups.messages import Committer
 from automq_broker.groups.record_values import ChangeKind, Move
 from automq_broker.handlers.context import RequestContext

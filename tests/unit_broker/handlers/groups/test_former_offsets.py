@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 from automq_broker.adapters.process.logging_setup import TextLines
-from automq_broker.contract.resets_resource import CONSOLE_CLIENT_ID
+from automq_broker.contract.console_client import CONSOLE_CLIENT_ID
 from automq_broker.contract.trash import RETENTION_CONFIG
 from automq_broker.groups import record_codec
 from automq_broker.groups.record_values import Change, ChangeKind, ChangeRecord, Move
