@@ -14,8 +14,10 @@ from automq_broker.coordinators.machine import CoordinatorSpec
 from automq_broker.coordinators.runtime import CoordinatorRuntime, StartTask
 from automq_broker.coordinators.shard import Shard, ShardState
 from automq_broker.groups import record_codec as records
+from automq_broker.groups.classic.group import Group
 from automq_broker.groups.config import GroupConfig
 from automq_broker.groups.consumer.messages import ConsumerGroupView, ConsumerHeartbeat
+from automq_broker.groups.consumer.state import ConsumerGroup
 from automq_broker.groups.context import AnyGroup
 from automq_broker.groups.coordinator import Coordinator, Decide
 from automq_broker.groups.former_offsets import FormerOffsets
@@ -297,6 +299,17 @@ class GroupCoordinators:
     def find(self, group_id: str) -> AnyGroup | None:
         """Return a group, or None if it does not exist or is not served here."""
         return self._shard(group_id).machine.groups.get(group_id) if self.serves(group_id) else None
+
+    def loaded(self) -> list[AnyGroup]:
+        """Return the groups of the loaded partitions."""
+        active = (shard for shard in self._runtime.shards() if shard.state is ShardState.ACTIVE)
+        return [group for shard in active for group in shard.machine.groups.values()]
+
+    def note_heartbeat(self, group_id: str, member_id: str, principal: str) -> None:
+        """Remember a member's principal, by which leaders tell its fetches from those of other users."""
+        if isinstance(group := self.find(group_id), Group | ConsumerGroup):
+            members = group.members if isinstance(group, Group) else group.subscribers
+            group.offsets.history.member_seen(member_id, principal, self._clock.now_ms(), members)
 
     def group_ids(self) -> list[str]:
         """Return the ids of the loaded groups."""

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
+from automq_broker.groups.history import GroupHistory
 from automq_broker.groups.record_values import NO_TOPIC_ID, CommittedOffset, OffsetRecord
 
 _Key = tuple[str, int]
@@ -33,7 +34,7 @@ class CommittedOffsets:
     written.
     """
 
-    __slots__ = ("_number", "_pending", "_topics", "group_id", "restored")
+    __slots__ = ("_number", "_pending", "_topics", "group_id", "history", "restored")
 
     def __init__(self, group_id: str) -> None:
         self.group_id = group_id
@@ -43,6 +44,8 @@ class CommittedOffsets:
         self._number = 0
         self.restored: frozenset[str] = frozenset()
         """The topics whose offsets this coordinator has restored, until their next commit."""
+        self.history = GroupHistory()
+        """It is kept here because it belongs to the group id, whatever the group's type."""
 
     def __len__(self) -> int:
         return sum(map(len, self._topics.values()))

@@ -62,6 +62,7 @@ def on_commit(context: EventContext, group: AnyGroup, request: CommitRequest, to
         context.reply(token, CommitAnswer(ErrorCode.NONE, too_large))
         return
     _report_if_restored(context, group, request)
+    group.offsets.history.before_commit(context.now.wall_ms, group.offsets.snapshot)
     moves = context.former.before_commit(context, group, records, request.by)
 
     def stored(context: EventContext, fault: ErrorCode) -> None:
@@ -129,6 +130,7 @@ def on_transactional_commit(
         context.reply(token, CommitAnswer(fault, too_large))
 
     _report_if_restored(context, group, request)
+    group.offsets.history.before_commit(context.now.wall_ms, group.offsets.snapshot)
     context.former.before_commit(context, group, records, None)
     context.append(group, records, stored, request.producer)
 

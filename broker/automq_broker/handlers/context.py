@@ -17,6 +17,7 @@ from automq_broker.engine.engine import Engine
 from automq_broker.engine.partitions.leadership import Leader
 from automq_broker.engine.txn_verification import TransactionalAppends
 from automq_broker.handlers.audit_log import DenialLog
+from automq_broker.handlers.fetch_activity import FetchActivity
 from automq_broker.handlers.fetch_pacing import FetchPacer
 from automq_broker.handlers.metadata_cache import MetadataCache
 from automq_broker.handlers.produce_pipeline import RefusedBatches
@@ -103,6 +104,9 @@ class Quotas(Protocol):
 
         Returns False, and charges nothing, if `is_strict` and the client is already over its quota.
         """
+
+    def throttling_fetches(self, principal: str, client_id: str) -> str | None:
+        """Return the quota that has delayed a client's fetches for much of the last seconds, or None."""
 
 
 class ClientConnection(Protocol):
@@ -262,6 +266,7 @@ class Services:
     denials: DenialLog = field(default_factory=DenialLog)
     refused_batches: RefusedBatches = field(default_factory=RefusedBatches)
     fetch_pace: FetchPacer = field(default_factory=FetchPacer)
+    fetches: FetchActivity = field(default_factory=FetchActivity)
     client_metrics: ClientMetricsReceiver = field(default_factory=ClientMetricsReceiver)
     zones: ZoneResolver = field(default_factory=ZoneResolver)
     relays: RelayRoutes = field(default_factory=RelayRoutes)

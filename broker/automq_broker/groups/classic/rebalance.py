@@ -195,6 +195,7 @@ def forget_member(context: EventContext, group: Group, member: Member) -> None:
     context.answer_join(group, member, JoinAnswer(error=ErrorCode.UNKNOWN_MEMBER_ID))
     context.answer_sync(member, SyncAnswer(error=ErrorCode.UNKNOWN_MEMBER_ID))
     group.remove(member.member_id)
+    group.offsets.history.member_left(context.now.wall_ms)
 
 
 def _expel(context: EventContext, group: Group, missed: TimerKind, member: Member) -> None:

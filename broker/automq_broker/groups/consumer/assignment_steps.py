@@ -151,6 +151,7 @@ def remove(batch: ConsumerBatch, member_ids: Iterable[str]) -> None:
     group = batch.group
     for member_id in member_ids:
         forget(batch, member_id)
+        group.offsets.history.member_left(batch.context.now.wall_ms)
     forget_unused_patterns(batch)
     finish(update_epoch(batch, is_changed=True))
     if not group.subscribers:  # starts the retention period of the group's offsets

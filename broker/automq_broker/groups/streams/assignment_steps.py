@@ -90,6 +90,7 @@ def remove(batch: StreamsBatch, member_id: str) -> None:
     """Remove a member, which frees its tasks and makes a new target assignment due."""
     group = batch.group
     _forget(batch, member_id)
+    group.offsets.history.member_left(batch.context.now.wall_ms)
     group.reset_if_stopped(batch.context)
     update_epoch(batch, have_members_changed=True)
     if not group.subscribers:  # starts the retention period of the group's offsets

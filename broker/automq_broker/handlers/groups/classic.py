@@ -135,6 +135,7 @@ def heartbeat(
         instance_id=request.group_instance_id,
     )
     try:
+        context.services.groups.note_heartbeat(request.group_id, request.member_id, context.principal)
         return context.services.groups.heartbeat(requested, lambda answer: HeartbeatResponse(error_code=answer.error))
     except ClientFault as fault:
         is_loading = fault.code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS

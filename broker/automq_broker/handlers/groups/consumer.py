@@ -51,6 +51,7 @@ def heartbeat(
     try:
         yield from _check_rights(request, context)
         _check(request, context.api_version)
+        groups.note_heartbeat(request.group_id, request.member_id, context.principal)
         return groups.beat(_heartbeat(request, context, request.member_id or groups.make_id()), _heartbeat_response)
     except ClientFault as fault:
         return k68.ConsumerGroupHeartbeatResponse(error_code=fault.code, error_message=fault.message or None)

@@ -8,6 +8,7 @@ from typing import Any
 from automq_broker.cluster.user_traffic import UserTraffic
 from automq_broker.handlers.authorization import EverythingAllowed
 from automq_broker.handlers.context import RequestContext
+from automq_broker.handlers.fetch_activity import FetchActivity
 from automq_broker.handlers.fetch_pacing import FetchPacer
 from automq_broker.metadata.commands import CreateTopic
 from automq_broker.wire import records
@@ -47,6 +48,7 @@ def context_of(life: Life, *, peer: Any = None) -> RequestContext:
         engine=life.running.engine,
         fetch_pace=FetchPacer(),
         user_traffic=UserTraffic(),
+        fetches=FetchActivity(),
         zone_traffic=None,
         settings=SimpleNamespace(fetch_max_bytes=1 << 30, fetch_max_wait_ms=500),
     )
