@@ -293,6 +293,7 @@ class Broker:
             self._login_workers,
             self._rng,
         )
+        self._supervisor.start("fetch activity", self._services.fetches.run(running.engine))
         self._services.shares = build_shares(
             running.engine,
             self._services.groups,

@@ -11,6 +11,7 @@ from automq_broker.contract import durability_report
 from automq_broker.contract import resets_resource as resets
 from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.contract.hold_resource import PREFIX as HOLD_PREFIX
+from automq_broker.contract.lag_resource import PREFIX as LAG_PREFIX
 from automq_broker.contract.removed_resource import PREFIX as REMOVED_PREFIX
 from automq_broker.contract.rewind_resource import PREFIX as REWIND_PREFIX
 from automq_broker.contract.tables import GAPS_PREFIX
@@ -19,6 +20,7 @@ from automq_broker.handlers.configs import (
     durability_entries,
     gaps_resource,
     hold_resource,
+    lag_resource,
     removed_resource,
     resets_resource,
     rewind_resource,
@@ -36,6 +38,7 @@ DESCRIBED: Final[Mapping[str, Entries]] = {
     HOLD_PREFIX: hold_resource.entries,
     GAPS_PREFIX: gaps_resource.entries,
     durability_report.PREFIX: durability_entries.entries,
+    LAG_PREFIX: lag_resource.entries,
     REMOVED_PREFIX: removed_resource.entries,
     resets.PREFIX: resets_resource.entries,
     resets.DELETED_PREFIX: resets_resource.deleted_groups,
