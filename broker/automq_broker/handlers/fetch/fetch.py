@@ -99,6 +99,7 @@ def handle(request: FetchRequest, context: RequestContext) -> Any:
     if request.session_id != _NO_SESSION:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
     context.client_rack = request.rack_id
+    context.services.fetches.requests[context.connection_id] = context, request, asyncio.get_running_loop().time()
     if fast_fetch.row_count(request) > WHOLE_PARTITIONS_MAX:
         poll = LongPoll(poll_deadline(request, context))
         context.peer.end_long_poll = poll.end
@@ -298,6 +299,8 @@ async def _read_all(
     """
     ends_at = asyncio.get_running_loop().time() + READS_S
     planned = await _planned_limits(parts, context)
+    if planned:
+        context.services.fetches.waited(context, ends_at - READS_S)
     with context.services.engine.cold.planner.postponed(consumer_name(context)):
         parts, unfilled = await _without_left_out(parts, planned, context) if planned else (parts, 0)
         promised, started, is_cut = budget_of(request, context, unfilled), 0, False
@@ -317,6 +320,7 @@ async def _read_all(
         budget = await _distribute_or_wait(request, parts, unfilled, reads, ends_at, poll, context)
     else:
         budget = await _distribute(request, parts, unfilled, context)
+    context.services.fetches.waited(context, ends_at - READS_S)
     budget.has_late_reads |= is_cut and not budget.taken  # the remaining parts may have records, so read again at once
     context.peer.reserve(budget.taken)
     return budget
