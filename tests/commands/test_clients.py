@@ -195,7 +195,8 @@ def test_a_group_resumes_at_its_offsets_and_they_can_be_reset(shell: Shell, topi
     assert shell("group", "describe", group, "--json").json["partitions"][0]["offset"] == 10
     assert shell(*move, "--execute").out.endswith("Done.\n")
     assert shell("group", "describe", group, "--json").json["partitions"][0]["lag"] == 8
-    assert {"group": group, "state": "EMPTY", "protocol": "classic"} in shell("group", "list", "--json").json
+    listed = {"group": group, "state": "EMPTY", "protocol": "classic", "lag": 8, "lag_at_least": None}
+    assert listed in shell("group", "list", "--json").json
     assert shell("group", "delete", group, "--yes").out == f"deleted group {group}\n"
     ended = shell("group", "describe", group)
     assert (ended.code, ended.err) == (

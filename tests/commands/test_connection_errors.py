@@ -166,6 +166,7 @@ def test_a_group_is_described_although_a_partition_has_no_leader(tmp_path: Path)
         ended = said("group describe g --json")
         assert (ended.code, f"demo-{frozen['partition']}" in ended.err) == (1, True)
         assert [row["lag"] for row in ended.json["partitions"]] == [None if row is frozen else 0 for row in partitions]
+        assert [each["cause"] for each in ended.json["causes"]] == ["no_leader"]
     finally:
         up.end_leftovers()
 

@@ -1,9 +1,11 @@
 """`automq group` with groups that its client library does not describe, and with typing errors."""
 
+import re
 from collections.abc import Iterator
 
 import pytest
 from automq_broker import cli
+from automq_broker.contract import lag_resource
 from automq_broker.kernel.errors import Refused
 from automq_broker.wire.apis.k11_join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from automq_broker.wire.apis.k68_consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
@@ -11,6 +13,8 @@ from automq_broker.wire.apis.k88_streams_group_heartbeat import StreamsGroupHear
 from clients.dead_letters_support import use_dead_letters
 from clients.differential.world import World, batch
 from commands.world import Shell, started
+from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
+from confluent_kafka.admin import AdminClient
 from fakes.coordinators.share_requests import ACCEPT, ShareRequests, acquired
 
 SETTINGS = {
@@ -53,7 +57,9 @@ def test_a_streams_group_is_shown_with_its_tasks_and_lag(shell: Shell, world: Wo
     topology = Topology(subtopologies=[Subtopology(subtopology_id="0", source_topics=[topic])])
     said = {"group_id": group, "member_id": "m", "active_tasks": [], "standby_tasks": [], "warmup_tasks": []}
     world.aside(StreamsGroupHeartbeatRequest(rebalance_timeout_ms=1, topology=topology, **said))
-    assert {"group": group, "state": "STABLE", "protocol": "streams"} in shell("group", "list", "--json").json
+    assert {"group": group, "state": "STABLE", "protocol": "streams", "lag": 3, "lag_at_least": None} in shell(
+        "group", "list", "--json"
+    ).json
     described = shell("group", "describe", group, "--json").json
     assert (described["members"][0]["tasks"], described["partitions"][0]["lag"]) == ({"active": ["0_0"]}, 3)
     assert "0_0" in shell("group", "describe", group).out
@@ -74,10 +80,12 @@ def test_a_share_group_is_shown_reset_and_deleted(shell: Shell, world: World, to
     world.aside(member.beat(0))
     assert acquired(world.aside(member.fetch(max_wait_ms=10_000))) == [(1, 4, 1)]
     world.aside(member.acknowledge((1, 1, ACCEPT), (3, 3, ACCEPT)))
-    assert {"group": group, "state": "STABLE", "protocol": "share"} in shell("group", "list", "--json").json
-    assert shell("group", "describe", group, "--json").json["partitions"] == [
-        {"topic": topic, "partition": 0, "offset": 2, "end_offset": 5, "lag": 2, "client": "differential"}
-    ]
+    assert {"group": group, "state": "STABLE", "protocol": "share", "lag": 2, "lag_at_least": None} in shell(
+        "group", "list", "--json"
+    ).json
+    (row,) = shell("group", "describe", group, "--json").json["partitions"]
+    expected = {"topic": topic, "partition": 0, "offset": 2, "end_offset": 5, "lag": 2, "client": "differential"}
+    assert row.items() >= expected.items()
     assert shell(*reset).json["partitions"][0]["before"] == 2
     assert "NON_EMPTY_GROUP" in shell(*reset, "--execute").err
     world.aside(member.beat(-1))
@@ -104,7 +112,9 @@ def test_a_consumer_group_in_a_rebalance_is_shown_with_its_state(shell: Shell, w
     world.aside(ConsumerGroupHeartbeatRequest(member_id="first", topic_partitions=[], **said))
     assert "STABLE, consumer protocol, 1 member\n" in shell("group", "describe", group).out
     world.aside(ConsumerGroupHeartbeatRequest(member_id="second", topic_partitions=[], **said))
-    assert {"group": group, "state": "RECONCILING", "protocol": "consumer"} in shell("group", "list", "--json").json
+    assert {"group": group, "state": "RECONCILING", "protocol": "consumer", "lag": None, "lag_at_least": None} in shell(
+        "group", "list", "--json"
+    ).json
     assert "RECONCILING, consumer protocol, 2 members" in shell("group", "describe", group).out
 
 
@@ -130,6 +140,40 @@ def test_a_group_is_found_if_only_librdkafka_supports_the_login(
     assert "not a consumer group" in capsys.readouterr().out
     assert cli.run(["group", "describe", "absent", "--bootstrap-server", shell.bootstrap]) == 1
     assert "no group 'absent'" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("lacking", [None, "resources", "login"])
+def test_offsets_outside_the_log_and_missing_ones_are_shown_as_such(
+    world: World, shell: Shell, lacking: str | None, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def unsupported(*_: object) -> None:
+        raise Refused("unsupported mechanism")
+
+    def said(*words: str) -> str:
+        assert cli.run(["group", *words, "--bootstrap-server", shell.bootstrap]) == 0
+        return " ".join(capsys.readouterr().out.split())
+
+    world = World(host=world.host, port=world.port, scope=f"outside-{lacking}")
+    topic, group = world.topic(partitions=3, configs={"retention.ms": "-1"}), world.group("outside")
+    for partition in range(3):
+        world.append(topic, batch(10), partition)
+    admin = AdminClient({"bootstrap.servers": shell.bootstrap})
+    offsets = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0, 1), TopicPartition(topic, 1, 99)])
+    admin.alter_consumer_group_offsets([offsets])[group].result(60)
+    for deleted in admin.delete_records([TopicPartition(topic, 0, 4)]).values():
+        deleted.result(60)
+    if lacking == "login":
+        monkeypatch.setattr("automq_broker.commands.group.non_consumer_groups.login_of", unsupported)
+    elif lacking:  # Kafka and the last release take them for invalid topic names
+        for name in ("GROUPS", "LOGS", "GROUP"):
+            monkeypatch.setattr(lag_resource, name, "unknown:")
+    shown = said("describe", group)
+    assert "Lag: at least 6 records" in shown
+    assert re.search(f"{topic} 0 1 10 6 [0-9a-z ]*commit below the log start", shown)
+    assert f"{topic} 1 99 10 commit beyond the end {topic} 2 10 no commit" in shown
+    assert ("causes of lag" in shown) == bool(lacking)
+    assert f"{group} EMPTY classic {'unknown' if lacking == 'login' else 'at least 6'}" in said("list")
+    admin.delete_consumer_groups([group])[group].result(60)
 
 
 def test_a_reset_says_when_it_creates_the_group(shell: Shell, world: World, topic: str) -> None:

@@ -128,7 +128,7 @@ def test_an_undo_names_what_it_leaves(broker):
         commit(broker, "twice", "left", offset)
     *_, line = shell("group", "undo-reset", "twice").out.splitlines()
     assert automq(*shlex.split(line.partition("To undo all: automq ")[2])).code == 0
-    assert committed(shell, "twice") == [1]
+    assert committed(shell, "twice") == [1, None]
 
     assert shell("group", "delete", "twice", "--yes").code == 0
     commit(broker, "twice", "left", 9, 9)

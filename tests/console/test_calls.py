@@ -72,7 +72,8 @@ def test_the_lag_of_a_share_group_leaves_out_what_was_acknowledged_out_of_order(
     wait_until(lambda: acquired(world.aside(member.fetch())), 30, "the member has the records")
     world.aside(member.acknowledge((5, 7, ACCEPT)))
     described = visit.ask("group", group=group)
-    assert described["partitions"] == [{"topic": topic, "partition": 0, "committed": 2, "end": 10, "lag": 5}]
+    (row,) = described["partitions"]
+    assert row.items() >= {"topic": topic, "partition": 0, "committed": 2, "end": 10, "lag": 5}.items()
     assert [each["assignment"] for each in described["members"]] == [[[topic, [0]]]]
     assert [each["lag"] for each in visit.ask("groups")["groups"] if each["name"] == group] == [5]
     assert "has members" in visit.attempt("reset-offsets", **reset)[1]["detail"]

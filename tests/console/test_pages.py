@@ -280,7 +280,7 @@ def test_lag_is_what_kafka_consumer_groups_says(page: Page, up: UpProcess) -> No
     table = sorted(line.split()[1:6] for line in said.splitlines() if line.startswith("billing"))
     assert len(table) == 3
     visit(page, up, "group?name=billing")
-    expect(rows(page, "Partitions").locator("td")).to_have_text([cell for row in table for cell in row])
+    expect(rows(page, "Partitions").locator("td:nth-child(-n+5)")).to_have_text([cell for row in table for cell in row])
 
 
 @thorough

@@ -8,8 +8,9 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
-from automq_broker.console.groups import GroupRequest, coordinator_of, list_at
+from automq_broker.console.groups import GroupRequest, coordinator_of
 from automq_broker.console.kafka.client import Client, TopicPartition
+from automq_broker.console.lags import list_at
 from automq_broker.console.removed import read as read_removed
 from automq_broker.console.values import ROW_COST, EmptyRequest, Json, Offset, TopicRequest
 from automq_broker.contract import resets_resource

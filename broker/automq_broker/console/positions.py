@@ -1,14 +1,11 @@
 """Reads and sets the committed offsets of consumer groups and the start offsets of share groups, for the web console."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from automq_broker.concurrency.time_slicer import TimeSlicer
+from automq_broker.console.kafka import ROW_COST
 from automq_broker.console.kafka.client import Client, TopicPartition
-from automq_broker.console.kafka.offsets import Offsets
-from automq_broker.console.offset_gaps import gaps_of
-from automq_broker.console.values import ROW_COST
-from automq_broker.contract.offset_gaps import Gaps, distance, may_have_gap
 from automq_broker.kafka_client.connection import Address, checked
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.wire.apis import k08_offset_commit as k08
@@ -30,15 +27,6 @@ class Position(NamedTuple):
 
     offset: int
     share_lag: int | None = None
-
-    def lag(self, end: int | None, gaps: Gaps = ()) -> int | None:
-        """Return the lag without the partition's gaps, or None if it is unknown.
-
-        As in Kafka's tools, it is negative for a commit beyond the end offset.
-        """
-        if self.share_lag is not None:
-            return self.share_lag if self.share_lag >= 0 else None
-        return None if end is None else distance(gaps, self.offset, end)
 
 
 Positions = dict[TopicPartition, Position]
@@ -63,17 +51,6 @@ async def positions(
         if groups := [row.group_id for row in some if row.group_type.lower() == "share"]:
             found |= await _start_offsets(client, coordinator, groups)
     return found
-
-
-async def gaps_in_lags(client: Client, groups: Iterable[Positions], ends: Offsets) -> dict[TopicPartition, Gaps]:
-    """Return the gaps of the topics in which they may change the lag of one of these groups."""
-    topics, slicer = set[str](), TimeSlicer()
-    for group in groups:
-        for key, position in group.items():
-            if key in ends and may_have_gap(position.offset, ends[key]):
-                topics.add(key.topic)
-            await slicer.spend(1)
-    return await gaps_of(client, topics)
 
 
 async def _committed(

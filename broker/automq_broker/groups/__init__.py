@@ -15,6 +15,9 @@ comes back through `on_appended`. It knows no sockets, event loop or log; only t
 arrives. `expiration` deletes groups. `saved_offsets` keeps the offsets of topics that are in the trash, and
 `former_offsets` those that a reset or a deletion has replaced.
 
+`history` remembers a group's last minutes. Commands and the console compute its lag with `lag`, and explain it with
+`lag_causes`.
+
 Invariants: a group has one generation at a time; the leader is a member; no reply is sent before the records that it
 depends on are durable; the state rebuilt from the records equals the durable part of the live state.
 """

@@ -10,6 +10,7 @@ import pytest
 from automq_broker import cli
 from automq_broker.commands.common import kafka_client, retry
 from automq_broker.commands.group import non_consumer_groups
+from automq_broker.kernel.errors import Refused
 from confluent_kafka import ConsumerGroupState, ConsumerGroupType, KafkaError
 
 REPORTS = SimpleNamespace(
@@ -22,6 +23,10 @@ def done(result):
     future = Future()
     future.set_result(result)
     return future
+
+
+def unsupported(*_):
+    raise Refused("only librdkafka supports this login")
 
 
 class Admin:
@@ -67,6 +72,7 @@ def admin(monkeypatch):
     monkeypatch.setattr(kafka_client, "time", admin)
     monkeypatch.setattr(retry, "time", admin)
     monkeypatch.setattr(non_consumer_groups, "summaries", lambda _: {"queue": QUEUE})
+    monkeypatch.setattr(non_consumer_groups, "run_call", unsupported)
     return admin
 
 

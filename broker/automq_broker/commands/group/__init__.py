@@ -1,13 +1,14 @@
 """`automq group`: list, describe and delete the groups of a running cluster, reset their offsets, and undo that."""
 
 import re
+from collections.abc import Callable
 from datetime import datetime
 from typing import Any
 
 import click
 
 from automq_broker.commands.common.kafka_client import TIMEOUT_S, Cluster, cluster_options, explain, translating_errors
-from automq_broker.commands.common.output import echo, print_json, print_table
+from automq_broker.commands.common.output import age_text, counted, echo, print_json, print_table
 from automq_broker.commands.common.partitions import offsets_at, partitions_of
 from automq_broker.commands.common.retry import is_transient, with_retries
 from automq_broker.commands.group import views as group_views
@@ -42,17 +43,18 @@ command.add_command(undo_reset_command)
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @cluster_options
 def list_groups(cluster: Cluster, as_json: bool) -> None:
-    """List groups with their state and protocol.
+    """List groups with their state, protocol and lag.
 
     The protocol is classic, consumer, share or streams. If groups may be missing because a coordinator is unavailable,
     the command lists the others and exits with status 1.
     """
     cluster = cluster.with_deadline()
-    rows, gap = group_views.summaries(cluster, cluster.admin())
+    rows, gap = group_views.summaries(cluster)
     if as_json:
         print_json(rows)
     else:
-        print_table("", ("group", "state", "protocol"), (row.values() for row in rows))
+        cells = ((row["group"], row["state"], row["protocol"], _figure(row, "lag") or "unknown") for row in rows)
+        print_table("", ("group", "state", "protocol", "lag "), cells)
     if gap:
         raise Refused(f"groups may be missing: {gap}; see `automq cluster status`")
 
@@ -62,13 +64,13 @@ def list_groups(cluster: Cluster, as_json: bool) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @cluster_options
 def describe(cluster: Cluster, name: str, as_json: bool) -> None:
-    """Show a group's members, offsets and lag.
+    """Show a group's members, offsets, lag and its causes.
 
     For each partition, shows the committed offset (the start offset for a share group), the end offset and the lag. If
     a partition has no leader, the command shows the rest and exits with status 1.
     """
     cluster = cluster.with_deadline()
-    group = group_views.description(cluster, CoordinatorClient(cluster), name)
+    group = group_views.description(cluster, name)
     if as_json:
         print_json(group)
     else:
@@ -80,13 +82,20 @@ def describe(cluster: Cluster, name: str, as_json: bool) -> None:
 
 
 def _print_group(name: str, group: dict[str, Any]) -> None:
-    echo(f"Group {name}: {_headline(group)}", "")
+    echo(f"Group {name}: {_headline(group)}")
+    records = _figure(group, "lag", lambda count: counted(count, "record")) or "unknown"
+    echo("Lag: " + ", ".join(filter(None, (records, _seconds(group), group["trend"]))))
+    for cause in group["causes"]:
+        echo(f"Cause: {cause['text']}", f"  {cause['action']}")
+    echo(*(f"Note: {note}." for note in group["notes"]), "")
     if letters := group.get("dead_letters"):
         content = "with key and value" if letters["copies_records"] else "headers only"
         echo(f"Dead-letter topic: {letters['topic']} ({content})")
         echo(*([letters["problem"]] if "problem" in letters else []), "")
-    columns = ("topic", "partition ", "offset ", "end offset ", "lag ", "client")
-    print_table("", columns, (row.values() for row in group["partitions"]))
+    columns = ("topic", "partition ", "offset ", "end offset ", "lag ", "time lag ", "member", "note")
+    keys = ("topic", "partition", "offset", "end_offset", "lag")
+    cells = ((*map(row.get, keys), _seconds(row), row["member"], row.get("note")) for row in group["partitions"])
+    print_table("", columns, cells)
     tasks = [
         (each["client"], role, " ".join(ids))
         for each in group["members"]
@@ -94,6 +103,17 @@ def _print_group(name: str, group: dict[str, Any]) -> None:
     ]
     if tasks:
         print_table("", ("client", "role", "tasks"), tasks)
+
+
+def _figure(row: dict[str, Any], name: str, text: Callable[[Any], str] = str) -> str | None:
+    """Format a figure or its lower bound. Return None if neither is known."""
+    if row[name] is not None:
+        return text(row[name])
+    return None if (least := row[f"{name}_at_least"]) is None else f"at least {text(least)}"
+
+
+def _seconds(row: dict[str, Any]) -> str | None:
+    return _figure(row, "lag_seconds", lambda seconds: age_text(seconds * 1000))
 
 
 def _headline(group: dict[str, Any]) -> str:

@@ -110,7 +110,7 @@ def search(cluster: Cluster, limits: Limits) -> Findings:
 async def _search_once(client: "Client", limits: Limits) -> Findings:
     import asyncio  # noqa: PLC0415 - commands start fast
 
-    from automq_broker.console.groups import list_at  # noqa: PLC0415
+    from automq_broker.console.lags import list_at  # noqa: PLC0415
     from automq_broker.console.offset_gaps import gaps_of  # noqa: PLC0415
 
     skipped = await gaps_of(client, (topic for topic, _ in limits))

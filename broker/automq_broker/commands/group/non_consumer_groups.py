@@ -1,6 +1,6 @@
-"""Lets `automq group` list and describe share groups, Kafka Streams groups and Kafka Connect groups.
+"""What `automq group` does through the console's client, because librdkafka has no API for it or needs too many requests.
 
-It also resets the start offsets of share groups. It uses the console's client, as librdkafka has no API for them.
+That is the lag of all groups, the causes of lag, and everything about share, Kafka Streams and Kafka Connect groups.
 """
 
 import asyncio
@@ -10,17 +10,19 @@ from contextlib import closing, suppress
 from typing import Any, TypeVar
 
 from automq_broker.commands.common.kafka_client import DEADLINE_S, OUT_OF_TIME, RETRY_S, TIMEOUT_S, Cluster
-from automq_broker.console import groups
+from automq_broker.console import lags
 from automq_broker.console.kafka.client import Client
-from automq_broker.console.values import Json
 from automq_broker.kafka_client.properties import login_of, target_of
 from automq_broker.kernel.errors import ClientFault, Refused, Retry
 from automq_broker.wire.apis.k16_list_groups import ListedGroup, ListGroupsRequest
 from automq_broker.wire.codes import ErrorCode
 
 Q = TypeVar("Q")
+Json = dict[str, Any]
 
 _RETRY_PAUSE_S = 0.25
+_LAG_KEYS = ("lag", "lag_at_least")
+_SECONDS_KEYS = ("lag_seconds", "lag_seconds_at_least")
 _COORDINATOR_ERRORS = (
     ErrorCode.NOT_COORDINATOR,
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -35,6 +37,26 @@ def summaries(cluster: Cluster) -> dict[str, Json]:
     """
     rows = run_call(cluster, _listed, cluster.timeout_s(2 * TIMEOUT_S) / 2)
     return {row.group_id: _summary(row.group_id, row.group_state, row.group_type.lower()) for row in rows}
+
+
+def summaries_with_lag(cluster: Cluster, timeout_s: float) -> tuple[dict[str, Json], bool]:
+    """Return the same rows with their lag, and whether no group is missing."""
+    found = run_call(cluster, _within(timeout_s, lags.listing), None)
+    return {
+        row["name"]: _summary(row["name"], row["state"], row["type"]) | {key: row[key] for key in _LAG_KEYS}
+        for row in found["groups"]
+    }, not found["notes"]
+
+
+def _within(timeout_s: float, call: Callable[[Client, Q], Awaitable[Any]]) -> Callable[[Client, Q], Awaitable[Any]]:
+    async def limited(client: Client, question: Q) -> Any:
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await call(client, question)
+        except TimeoutError as error:
+            raise Retry(f"a broker did not respond within {timeout_s:g} s") from error
+
+    return limited
 
 
 async def _listed(client: Client, timeout_s: float) -> list[ListedGroup]:
@@ -52,28 +74,38 @@ async def _listed(client: Client, timeout_s: float) -> list[ListedGroup]:
     return [row for response in filter(None, responses) for row in response.groups]
 
 
-def description(cluster: Cluster, name: str) -> Json:
+def description(cluster: Cluster, name: str, timeout_s: float = DEADLINE_S) -> Json:
     """Return the output of `automq group describe --json`. For a share group, the offsets are its start offsets."""
-    group = run_call(cluster, groups.describe, groups.GroupRequest(group=name))
+    from automq_broker.console import groups  # noqa: PLC0415 - `automq group list` needs no pydantic
+
+    try:
+        request = groups.GroupRequest(group=name)
+    except ValueError as error:
+        raise Refused("the group id is too long, or is not valid text") from error
+    group = run_call(cluster, _within(timeout_s, groups.describe), request)
     members, has_tasks = group["members"] or [], group["type"] == "streams"
     clients: dict[tuple[str, int], list[str]] = {}
     for member in () if has_tasks else members:
         for place in ((topic, index) for topic, indexes in member["assignment"] for index in indexes):
             clients.setdefault(place, []).append(member["client_id"])
-    positions = {(row["topic"], row["partition"]): row for row in group["partitions"]}
     return {
         **_summary(name, group["state"], group["type"]),
-        **({"dead_letters": group["dead_letters"]} if "dead_letters" in group else {}),
+        **{
+            key: group[key]
+            for key in (*_LAG_KEYS, *_SECONDS_KEYS, "trend", "causes", "notes", "dead_letters")
+            if key in group
+        },
         "members": [_member(each, has_tasks=has_tasks) for each in members],
         "partitions": [
-            _partition(*place, positions.get(place, {}), clients.get(place, []))
-            for place in sorted({*positions, *clients})
+            _partition(row, clients.get((row["topic"], row["partition"]), [])) for row in group["partitions"]
         ],
     }
 
 
 def set_start_offsets(cluster: Cluster, name: str, topic: str, offsets: dict[int, int]) -> None:
     """Set the start offsets of a share group without members."""
+    from automq_broker.console import groups  # noqa: PLC0415 - `automq group list` needs no pydantic
+
     run_call(cluster, groups.reset, groups.Reset(group=name, topic=topic, offsets=list(offsets.items()), is_share=True))
 
 
@@ -87,15 +119,9 @@ def _member(member: Json, *, has_tasks: bool) -> Json:
     return {**row, "tasks": dict(member["assignment"])} if has_tasks else row
 
 
-def _partition(topic: str, index: int, position: Json, clients: list[str]) -> Json:
-    return {
-        "topic": topic,
-        "partition": index,
-        "offset": position.get("committed"),
-        "end_offset": position.get("end"),
-        "lag": position.get("lag"),
-        "client": ", ".join(sorted(clients)) or None,
-    }
+def _partition(row: Json, clients: list[str]) -> Json:
+    names = {"committed": "offset", "end": "end_offset"}
+    return {names.get(key, key): value for key, value in row.items()} | {"client": ", ".join(sorted(clients)) or None}
 
 
 def run_call(

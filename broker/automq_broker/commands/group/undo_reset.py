@@ -10,7 +10,6 @@ from automq_broker.commands.common.kafka_client import Cluster, cluster_options,
 from automq_broker.commands.common.output import counted, echo, print_json, print_table, time_text
 from automq_broker.commands.common.times import TIME_HELP, past_ms
 from automq_broker.commands.group import views
-from automq_broker.commands.group.coordinator_client import CoordinatorClient
 from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.errors import Refused
 
@@ -88,7 +87,7 @@ def _earlier_changes(name: str, changes: _Rows) -> list[str]:
 def _without_former_offset(cluster: Cluster, name: str, undone: _Rows) -> list[str]:
     """Name the partitions of the same topics that keep their offset. The group may have begun them at their end."""
     try:
-        described = views.description(cluster.with_deadline(), CoordinatorClient(cluster), name)["partitions"]
+        described = views.description(cluster.with_deadline(), name)["partitions"]
     except Refused:  # a dry run leaves a deleted group deleted
         return []
     known, lines = {(row["topic"], row["partition"]) for row in undone}, []

@@ -1,25 +1,28 @@
 """Collects the state, members, offsets and lag of consumer groups for the `automq group` command.
 
-Consumer groups come from librdkafka, and other types from `non_consumer_groups`.
+The console's client (`non_consumer_groups`) gets all types of groups and the causes of lag. librdkafka waits for coordinators
+that move, and serves the logins and the versions of Kafka that the console's client does not support.
 
 Timeouts are applied here and not through `request_timeout`, because librdkafka 2.16 aborts the process if it finds a
 coordinator after that timeout.
 """
 
+import time
 import warnings
 from collections.abc import Iterable
 from concurrent.futures import Future
+from contextlib import suppress
 from itertools import groupby
 from operator import itemgetter
 from typing import Any, NamedTuple
 
-from automq_broker.commands.common.kafka_client import Cluster, explain, translating_errors
+from automq_broker.commands.common.kafka_client import RETRY_S, TIMEOUT_S, Cluster, explain, library, translating_errors
 from automq_broker.commands.common.offset_gaps import gaps_between
 from automq_broker.commands.common.output import echo
-from automq_broker.commands.common.partitions import offsets_at
+from automq_broker.commands.common.partitions import leaders_in, offsets_at
 from automq_broker.commands.common.retry import is_transient, with_retries
 from automq_broker.commands.group.coordinator_client import CoordinatorClient
-from automq_broker.contract.offset_gaps import distance
+from automq_broker.groups.lag import Lag, Problem, figure, lag_of, problem_fields, total
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.wire.codes import ErrorCode
@@ -28,6 +31,10 @@ OTHER = "other"
 """The protocol shown for a group whose type could not be determined."""
 NOT_SERVED = "not_served"
 """Key of the partitions in a description whose end offset is unknown because they have no leader."""
+_FIRST_ATTEMPT_S = 5.0
+"""The console's client goes first, because librdkafka starts by getting all topics."""
+_PAUSE_S = 0.5
+_NO_SECONDS = figure("lag_seconds", None, is_whole=False)
 _UNKNOWN = "UNKNOWN"
 """An unknown group state. librdkafka also reports the states Assigning and Reconciling this way."""
 _NOT_A_CONSUMER_GROUP = ("GROUP_ID_NOT_FOUND", "_INVALID_ARG")
@@ -49,16 +56,35 @@ class _Listed(NamedTuple):
     gap: str
 
 
-def summaries(cluster: Cluster, admin: Any) -> tuple[list[dict[str, str]], str]:
-    """Return the name, state and protocol of each group, and why groups may be missing ("" if the list is complete)."""
-    rows, gap = _listed(cluster, admin)
+def summaries(cluster: Cluster) -> tuple[list[dict[str, Any]], str]:
+    """Return each group's name, state, protocol and lag, and why groups may be missing ("" if the list is complete)."""
+    from automq_broker.commands.group import non_consumer_groups  # noqa: PLC0415 - commands start fast
+
+    library()  # it is needed as soon as a coordinator moves
+    with suppress(Refused):
+        found, is_complete = non_consumer_groups.summaries_with_lag(cluster, _FIRST_ATTEMPT_S)
+        if is_complete:
+            return [found[name] for name in sorted(found)], ""
+    rows, gap = _listed(cluster, cluster.admin())
     if gap or any(row["state"] == _UNKNOWN for row in rows.values()):
         rows = _completed(cluster, rows)
-    return [rows[name] for name in sorted(rows)], gap
+    try:
+        found, _ = non_consumer_groups.summaries_with_lag(cluster, TIMEOUT_S) if rows else ({}, True)
+    except Refused as reason:
+        found = {}
+        echo(f"automq: the lags are unknown: {reason}; try `automq group describe`", err=True)
+    return [found.get(name) or {**rows[name], **total(())} for name in sorted(rows)], gap
 
 
-def description(cluster: Cluster, admin: CoordinatorClient, name: str) -> dict[str, Any]:
+def description(cluster: Cluster, name: str) -> dict[str, Any]:
     """Return a group's summary, members and partitions. Raises Refused if the group does not exist."""
+    from automq_broker.commands.group import non_consumer_groups  # noqa: PLC0415 - commands start fast
+
+    with suppress(Refused):
+        found = non_consumer_groups.description(cluster, name, _FIRST_ATTEMPT_S)
+        if all(row["end_offset"] is not None for row in found["partitions"]):
+            return found
+    admin = CoordinatorClient(cluster)
     described = _describe_consumer_group(cluster, admin, name)
     if described is None:
         if (other := _other_group(cluster, admin, name)) is None:
@@ -68,6 +94,8 @@ def description(cluster: Cluster, admin: CoordinatorClient, name: str) -> dict[s
         return other
     with translating_errors(cluster):
         group = described.result()
+    with suppress(Refused):
+        return _with_causes(cluster, name)
     owners = {
         (place.topic, place.partition): member.client_id
         for member in group.members
@@ -78,6 +106,20 @@ def description(cluster: Cluster, admin: CoordinatorClient, name: str) -> dict[s
     if summary["state"] == _UNKNOWN:
         summary = _completed(cluster, {name: summary})[name]
     return {**summary, "members": members, **_partitions(cluster, admin, name, owners)}
+
+
+def _with_causes(cluster: Cluster, name: str) -> dict[str, Any]:
+    """Describe a group through the console's client, waiting for a move or failover of its partitions."""
+    from automq_broker.commands.group import non_consumer_groups  # noqa: PLC0415 - commands start fast
+
+    while True:
+        group = non_consumer_groups.description(cluster, name)
+        offline = [
+            (row["topic"], row["partition"]) for row in group["partitions"] if row.get("problem") == Problem.NO_LEADER
+        ]
+        if not offline or cluster.elapsed_s() >= RETRY_S:
+            return group | _not_served(offline)
+        time.sleep(_PAUSE_S)
 
 
 def positions(cluster: Cluster, admin: CoordinatorClient, name: str) -> Positions:
@@ -144,7 +186,8 @@ def _other_group(cluster: Cluster, admin: CoordinatorClient, name: str) -> dict[
             raise
         return {**rows[name], "members": [], **_partitions(cluster, admin, name, {})}
     without_end = [(row["topic"], row["partition"]) for row in group["partitions"] if row["end_offset"] is None]
-    return group | _not_served(_leaders(cluster, admin, without_end) if without_end else ())
+    existing = _leaders(cluster, admin, map(itemgetter(0), without_end)) if without_end else {}
+    return group | _not_served(each for each in without_end if each in existing)
 
 
 def _committed(cluster: Cluster, admin: CoordinatorClient, name: str) -> dict[tuple[str, int], int]:
@@ -170,29 +213,44 @@ def _partitions(
 ) -> dict[str, Any]:
     """Return the partition rows under "partitions", and partitions without a leader under NOT_SERVED."""
     offsets = _committed(cluster, admin, name)
-    places = sorted({*offsets, *owners})
-    # A member keeps the partitions of a deleted topic until it rejoins, which may take minutes.
-    existing = list(_leaders(cluster, admin, places))
-    ends = _ends_of_served(cluster, admin, existing)
-    spans = [(key[0], offsets[key], ends[key]) for key in places if key in offsets and key in ends]
+    leaders = _leaders(cluster, admin, {topic for topic, _ in (*offsets, *owners)})
+    ends = _ends_of_served(cluster, admin, list(leaders))
+    starts = _offsets(cluster, admin, list(ends), "earliest")
+    spans = [(key[0], offsets[key], ends[key]) for key in sorted(offsets) if key in ends]
     gaps = {
         topic: gaps_between(cluster, admin, topic, (each[1:] for each in own))
         for topic, own in groupby(spans, key=itemgetter(0))
     }
-    rows = []
-    for topic, number in places:
-        offset, end = offsets.get((topic, number)), ends.get((topic, number))
+    rows, lags = [], []
+    for key in sorted({*offsets, *owners, *leaders}):
+        lag = Lag(None, Problem.NO_TOPIC)  # a member keeps a deleted topic until it rejoins, which may take minutes
+        if key in leaders:
+            lag = lag_of(
+                offsets.get(key), starts.get(key), ends.get(key), gaps[key[0]][key[1]] if key[0] in gaps else ()
+            )
+        lags.append(lag)
         rows.append(
             {
-                "topic": topic,
-                "partition": number,
-                "offset": offset,
-                "end_offset": end,
-                "lag": None if offset is None or end is None else max(0, distance(gaps[topic][number], offset, end)),
-                "client": owners.get((topic, number)),
+                "topic": key[0],
+                "partition": key[1],
+                "offset": offsets.get(key),
+                "end_offset": ends.get(key),
+                "lag": lag.records,
+                **_NO_SECONDS,
+                "member": owners.get(key),
+                **problem_fields(lag),
+                "client": owners.get(key),
             }
         )
-    return {"partitions": rows, **_not_served(place for place in existing if place not in ends)}
+    return {
+        **total(lags),
+        **_NO_SECONDS,
+        "trend": None,
+        "causes": [],
+        "notes": ["the causes of lag are not available from this cluster, or with this login"],
+        "partitions": rows,
+        **_not_served(place for place in leaders if place not in ends),
+    }
 
 
 def _not_served(places: Iterable[tuple[str, int]]) -> dict[str, list[str]]:
@@ -200,33 +258,33 @@ def _not_served(places: Iterable[tuple[str, int]]) -> dict[str, list[str]]:
     return {NOT_SERVED: names} if names else {}
 
 
-def _leaders(cluster: Cluster, admin: Any, places: list[tuple[str, int]]) -> dict[tuple[str, int], int]:
-    """Return the leader of each of these partitions that exists, in order. -1 means no leader."""
+def _leaders(cluster: Cluster, admin: Any, names: Iterable[str]) -> dict[tuple[str, int], int]:
+    """Return the leader of each partition of these topics, if they exist, in order. -1 means no leader."""
     with translating_errors(cluster):
         topics = admin.list_topics(timeout=cluster.timeout_s()).topics
     return {
-        (topic, number): topics[topic].partitions[number].leader
-        for topic, number in places
-        if topic in topics and number in topics[topic].partitions
+        (topic, number): leader
+        for topic in sorted(topics.keys() & names)
+        for number, leader in leaders_in(topics[topic]).items()
     }
 
 
 def _ends_of_served(cluster: Cluster, admin: Any, places: list[tuple[str, int]]) -> dict[tuple[str, int], int]:
     """Return the end offsets, waiting for a move or failover. Partitions that still have no leader are omitted."""
     try:
-        return _ends(cluster, admin, places)
+        return _offsets(cluster, admin, places, "latest")
     except Refused:
-        leaders = _leaders(cluster, admin, places)
+        leaders = _leaders(cluster, admin, map(itemgetter(0), places))
         if min(leaders.values(), default=0) >= 0:
             raise
-        return _ends(cluster, admin, [place for place, leader in leaders.items() if leader >= 0])
+        return _offsets(cluster, admin, [place for place, leader in leaders.items() if leader >= 0], "latest")
 
 
-def _ends(cluster: Cluster, admin: Any, places: list[tuple[str, int]]) -> dict[tuple[str, int], int]:
+def _offsets(cluster: Cluster, admin: Any, places: list[tuple[str, int]], where: str) -> dict[tuple[str, int], int]:
     return {
-        (topic, number): end
+        (topic, number): offset
         for topic, own in groupby(places, key=itemgetter(0))
-        for number, end in offsets_at(cluster, admin, topic, map(itemgetter(1), own), "latest").items()
+        for number, offset in offsets_at(cluster, admin, topic, map(itemgetter(1), own), where).items()
     }
 
 

@@ -20,8 +20,8 @@ from automq_broker.commands.group.non_consumer_groups import run_call
 from automq_broker.commands.topic.rewind import records
 from automq_broker.commands.topic.rewind.plan import Plan, Proofs, Request, Source, Verdict
 from automq_broker.commands.topic.rewind.report import Report
-from automq_broker.console.groups import list_at
 from automq_broker.console.kafka.client import Client
+from automq_broker.console.lags import list_at
 from automq_broker.contract import trash_resource
 from automq_broker.contract.rewind_resource import APPEND, BEGIN, OFFSETS_CHARS_MAX, PREFIX, Holes, RewindNotice
 from automq_broker.contract.trash import HOLD_CONFIG

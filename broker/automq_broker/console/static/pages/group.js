@@ -1,6 +1,6 @@
-// The page of one group: its lag since the page was opened, its partitions and its members.
+// The page of one group: its lag and the causes, its partitions and its members.
 import { call } from "../lib/api.js";
-import { compact, count, plural, sentence } from "../lib/format.js";
+import { compact, count, duration, plural, sentence } from "../lib/format.js";
 import { paceFor, usePoll } from "../lib/poll.js";
 import { go } from "../lib/route.js";
 import { html, useState } from "../lib/ui.js";
@@ -8,7 +8,7 @@ import { Card, Heading, Loaded, Note } from "../parts/blocks.js";
 import { Chart } from "../parts/chart.js";
 import { Action, Field, Form } from "../parts/forms.js";
 import { number, Table, text } from "../parts/table.js";
-import { lagColumn, stateBadge, withTrends } from "./groups.js";
+import { figure, lagColumn, stateBadge, withTrends } from "./groups.js";
 import { ResetOffsets } from "./reset.js";
 import { topicLink } from "./topics.js";
 import { UndoReset } from "./undo-reset.js";
@@ -20,6 +20,13 @@ const partitionColumns = (type) => [
   number(type === "share" ? "Start offset" : "Committed", (row) => row.committed),
   number("End offset", (row) => row.end),
   lagColumn,
+  number(
+    "Time lag",
+    (row) => row.lag_seconds ?? row.lag_seconds_at_least,
+    (_, row) => figure(row, "lag_seconds", duration) ?? "–",
+  ),
+  text("Member", (row) => row.member ?? ""),
+  text("Note", (row) => sentence(row.note ?? "")),
 ];
 const memberColumns = (type) => [
   text("Client ID", (row) => row.client_id),
@@ -41,7 +48,7 @@ export function Group({ name }) {
   }
   const poll = usePoll(load, ({ partitions }) => paceFor(partitions.length));
   const group = poll.data;
-  return html`<${Heading} title=${name} about=${group && `${sentence(group.type)} group · lag ${count(group.lag)}`}>
+  return html`<${Heading} title=${name} about=${group && about(group)}>
       ${group && stateBadge(group.state)}
       <${Action} label="Delete group" disabled=${!group} content=${DeleteGroup} group=${group} />
       <${Action} label="Reset offsets" disabled=${!group?.topics.length} content=${ResetOffsets} group=${group}
@@ -50,6 +57,12 @@ export function Group({ name }) {
         hasMembers=${group?.state !== "Empty"} onDone=${poll.refresh} />
     <//>
     <${Loaded} poll=${poll} show=${body} />`;
+}
+
+function about(group) {
+  const lag = `lag ${figure(group, "lag", count) ?? "unknown"}`;
+  const parts = [`${sentence(group.type)} group`, lag, figure(group, "lag_seconds", duration), group.trend];
+  return parts.filter(Boolean).join(" · ");
 }
 
 function DeleteGroup({ group: { name, type, members } }) {
@@ -64,8 +77,18 @@ function DeleteGroup({ group: { name, type, members } }) {
   <//>`;
 }
 
-const body = ({ type, history, partitions, members, dead_letters: letters }) =>
-  html`<${Card} title="Lag" aside="since this page was opened">
+/** Shows the parts of a text between backticks as code. */
+const withCode = (words) => words.split("`").map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+
+const Causes = ({ causes }) =>
+  html`<${Card} title="Why this group lags">
+    ${causes.map((cause) => html`<p><strong>${cause.text}</strong> ${withCode(cause.action)}</p>`)}
+  <//>`;
+
+const body = ({ type, history, partitions, members, causes, notes, dead_letters: letters }) =>
+  html`${notes.map((note) => html`<${Note} text=${note} />`)}
+    ${causes.length > 0 && html`<${Causes} causes=${causes} />`}
+    <${Card} title="Lag" aside="since this page was opened">
       <${Chart} label="Lag" names=${["Lag"]} data=${history} format=${count} axisFormat=${compact} />
     <//>
     <${Card} title="Partitions">

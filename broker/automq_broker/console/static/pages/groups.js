@@ -10,13 +10,21 @@ import { number, Table, text } from "../parts/table.js";
 import { DeletedGroups } from "./undo-reset.js";
 
 const TREND_POINTS = 60;
+const HIDDEN = "No groups that you may describe. Others are hidden without the DESCRIBE permission on the cluster.";
 const TONES = { Stable: "good", Empty: "plain", Dead: "plain" };
 
 export const stateBadge = (state) => html`<${Badge} tone=${TONES[state] ?? "warn"}>${state}<//>`;
+/** Formats the field `name` of a row, or else its lower bound. Returns null if neither is known. */
+export function figure(row, name, format) {
+  const least = row[`${name}_at_least`];
+  if (row[name] != null) return format(row[name]);
+  return least == null ? null : `at least ${format(least)}`;
+}
+
 export const lagColumn = number(
   "Lag",
-  (row) => row.lag,
-  (lag, row) => html`${count(lag)}<${Sparkline} values=${row.trend} />`,
+  (row) => row.lag ?? row.lag_at_least ?? null,
+  (_, row) => html`${figure(row, "lag", count) ?? "unknown"}<${Sparkline} values=${row.trend} />`,
 );
 
 /** Returns the rows, each with `trend`: its recent lag values, continued from the previous poll. */
@@ -49,14 +57,14 @@ function useGroups(name, request) {
 }
 
 function groupTable(poll, columns, empty) {
-  const show = ({ groups, notes }) =>
+  const show = ({ groups, notes, may_be_hidden: mayBeHidden }) =>
     html`${notes.map((note) => html`<${Note} text="Groups may be missing: ${note}" />`)}
       <${Card}>
         <${Table}
           label="Groups"
           columns=${columns}
           rows=${groups}
-          empty=${notes.length ? "No groups can be listed at the moment." : empty}
+          empty=${notes.length ? "No groups can be listed at the moment." : mayBeHidden ? HIDDEN : empty}
           searchable
           sorted
         />

@@ -1,4 +1,5 @@
-// The form that resets a group's offsets. It shows a preview and then commits exactly those offsets.
+// The form that resets a group's offsets. It shows a preview and then commits exactly those offsets,
+// unless the group has changed meanwhile.
 import { call } from "../lib/api.js";
 import { count } from "../lib/format.js";
 import { html, useState } from "../lib/ui.js";
@@ -20,7 +21,8 @@ function effect(step) {
   return step < 0 ? `${count(-step)} read again` : `${count(step)} skipped`;
 }
 
-async function planned(group, { topic, to, time, offset }) {
+async function planned(name, { topic, to, time, offset }) {
+  const group = await call("group", { group: name });
   const { partitions } = await call("partitions", { topic, time_ms: time && Date.parse(time) });
   const committed = new Map(
     group.partitions.filter((row) => row.topic === topic).map((row) => [row.partition, row.committed]),
@@ -30,7 +32,7 @@ async function planned(group, { topic, to, time, offset }) {
     const after = to === "offset" ? Math.min(row.end, Math.max(row.start, Number(offset))) : row[to];
     return { partition: row.partition, now: committed.get(row.partition) ?? undefined, after };
   });
-  return { topic, rows };
+  return { topic, rows, isShare: group.type === "share", shown: [...committed].filter(([, at]) => at !== null) };
 }
 
 export function ResetOffsets({ group, onDone, close }) {
@@ -38,10 +40,11 @@ export function ResetOffsets({ group, onDone, close }) {
   const [plan, setPlan] = useState(null);
   const hasMembers = group.state !== "Empty";
   async function submit(fields) {
-    if (!plan) return setPlan(await planned(group, fields));
+    if (!plan) return setPlan(await planned(group.name, fields));
     await call("reset-offsets", {
       group: group.name,
-      is_share: group.type === "share",
+      is_share: plan.isShare,
+      shown: plan.shown,
       topic: plan.topic,
       offsets: plan.rows.map((row) => [row.partition, row.after]),
     });
