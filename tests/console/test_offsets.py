@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import re
 from collections.abc import Callable
 from typing import Any
 
@@ -16,7 +17,8 @@ from automq_broker.wire.apis.k21_delete_records import DeleteRecordsPartition, D
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import Record, encode_batch
 from clients.differential.world import BASE_TIME_MS, World, batch
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
+from fakes.processes.broker_process import BrokerProcess
 
 Fault = tuple[str, Callable[[Any], Any], ErrorCode]
 """A request's name, the row of its response that fails, and the error."""
@@ -135,6 +137,16 @@ def test_a_reset_with_an_outdated_preview_moves_no_partition(world: World, topic
 def test_a_part_of_the_lag_does_not_pass_for_all_of_it(world: World, group: str) -> None:
     assert ask(world, "group", group=group)["lag"] == 6
     assert ask(world, "group", OFFSETS_MOVED, group=group)["lag"] is None
+
+
+def test_metrics_count_no_deleted_record_and_no_lag_beyond_the_end(
+    world: World, topic: str, lone: BrokerProcess
+) -> None:
+    group = world.group()
+    with contextlib.closing(Consumer({"bootstrap.servers": lone.bootstrap, "group.id": group})) as client:
+        client.commit(offsets=[TopicPartition(topic, 0, 1), TopicPartition(topic, 1, 11)], asynchronous=False)
+    found = re.findall(rf'automq_group_(lag_records|adjusted_offset){{group="{group}".*}} ([0-9]+)', lone.metrics())
+    assert sorted(found) == [("adjusted_offset", "4"), ("lag_records", "6")]
 
 
 def test_offsets_that_are_still_loading_do_not_pass_for_none(world: World, group: str) -> None:

@@ -24,9 +24,10 @@ from automq_broker.controller.config import Role
 from automq_broker.controller.node import MetadataNode
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.produce.backpressure import WalBackpressure
+from automq_broker.groups.lag import lag_of
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps, mapped
-from automq_broker.metadata import offset_gaps, points, restored, trash
+from automq_broker.metadata import hidden, offset_gaps, points, restored, trash
 from automq_broker.metadata.rows import NodeStatus, ResourceType
 from automq_broker.metadata.state import State
 from automq_broker.metadata.state_tables import StateTables
@@ -287,13 +288,20 @@ def group_samples(groups: Groups, end_of: Callable[[str, int], int | None], stat
         labels = (group, topic, str(partition))
         yield Sample(metrics.GROUP_OFFSET, offset, labels)
         gaps = offset_gaps.of_partition(state, topic, partition)
-        if gaps and (skipped := _skipped_in_bucket(state, topic, partition, gaps, offset)):
-            yield Sample(metrics.GROUP_ADJUSTED_OFFSET, offset + skipped, labels)
-        end = end_of(topic, partition)
-        if end is not None:
-            # A commit beyond the end (a recreated topic, a manually set offset) is not a negative lag.
-            yield Sample(metrics.GROUP_LAG, max(0, distance(gaps, offset, end)), labels)
+        start = _start_offset(state, topic, partition)
+        adjusted = max(offset, start)
+        adjusted += _skipped_in_bucket(state, topic, partition, gaps, adjusted) if gaps else 0
+        if adjusted != offset >= 0:
+            yield Sample(metrics.GROUP_ADJUSTED_OFFSET, adjusted, labels)
+        lag = lag_of(offset if offset >= 0 else None, start, end_of(topic, partition), gaps)
+        if lag.records is not None:
+            yield Sample(metrics.GROUP_LAG, lag.records, labels)
     yield Sample(metrics.GROUP_LAG_OMITTED, max(0, figures.get("offsets", 0) - LAG_ROWS_MAX))
+
+
+def _start_offset(state: StateTables, topic: str, partition: int) -> int:
+    streams = state.stored_topics[state.topic_ids[topic]].streams if topic in state.topic_ids else ()
+    return hidden.visible_start(state, streams[partition]) if 0 <= partition < len(streams) else 0
 
 
 def _skipped_in_bucket(state: StateTables, topic: str, partition: int, gaps: Gaps, offset: int) -> int:

@@ -195,13 +195,14 @@ def test_transaction_metrics_show_states_and_consumer_wait_time() -> None:
     assert lines["automq_transaction_oldest_seconds[]"] == 60
 
 
-def test_lag_is_the_distance_to_the_end_and_never_negative() -> None:
+def test_lag_is_the_distance_to_the_end_and_absent_beyond_it() -> None:
     ends = {0: 7, 1: 5}
     lines = _text(
         list(broker_samples.group_samples(_Groups(3), lambda topic, partition: ends.get(partition), State("c")))
     )
     lag = "automq_group_lag_records[('group', 'g'), ('partition', '%d'), ('topic', 't')]"
-    assert (lines[lag % 0], lines[lag % 1]) == (7, 0)
+    assert lines[lag % 0] == 7
+    assert lag % 1 not in lines
     assert lag % 2 not in lines
     assert lines["automq_groups[('state', 'stable')]"] == 1
     assert lines["automq_group_members[]"] == 3
