@@ -452,7 +452,7 @@ GROUP_OFFSET = _gauge(
 )
 GROUP_ADJUSTED_OFFSET = _gauge(
     "automq_group_adjusted_offset",
-    "The committed offset plus the offset gaps after it, if there are any. Use it instead to compute the lag.",
+    "The committed offset plus any deleted records and offset gaps after it. Use it instead to compute the lag.",
     "group",
     "topic",
     "partition",
@@ -460,7 +460,8 @@ GROUP_ADJUSTED_OFFSET = _gauge(
 GROUP_LAG = _gauge(
     "automq_group_lag_records",
     "Records between the committed offset and the high watermark, if the coordinator also leads the "
-    "partition. Otherwise subtract the committed offset from the leader's automq_partition_end_offset.",
+    "partition. Otherwise subtract the committed offset from the leader's automq_partition_end_offset. "
+    "Absent without a commit, or with one beyond the end.",
     "group",
     "topic",
     "partition",
