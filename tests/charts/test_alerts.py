@@ -40,7 +40,9 @@ def test_each_alert_fires_when_it_should_and_not_a_little_before(chart: Path, tm
             file, tests = tmp_path / f"{rule['alert']}.yaml", tmp_path / f"{rule['alert']}-tests.yaml"
             file.write_text(yaml.safe_dump({"groups": [group | {"rules": [rule]}]}))
             written = [history(rule, CASES[rule["alert"]][what], JOBS[chart], what) for what in HISTORIES]
-            tests.write_text(yaml.safe_dump({"rule_files": [str(file)], "evaluation_interval": "30s", "tests": written}))
+            tests.write_text(
+                yaml.safe_dump({"rule_files": [str(file)], "evaluation_interval": "30s", "tests": written})
+            )
             files.append(str(tests))
     assert run(promtool(), "test", "rules", *files).count("SUCCESS") == len(files) > 0
 
@@ -121,7 +123,7 @@ def test_runbooks_have_the_standard_sections_and_a_command() -> None:
             text = (RUNBOOKS / shared).read_text()
         assert re.findall(r"^## (.*)$", text, re.MULTILINE) in (HEADINGS, [*HEADINGS, "When to ignore"]), page.name
         check = text.partition("## Check")[2].partition("## Action")[0]
-        assert re.search(r"^```bash\n(kubectl |automq |kafka-)|In Prometheus[:,]", check, re.MULTILINE), (
+        assert re.search(r"^```bash\n(kubectl |automq )|In Prometheus[:,]", check, re.MULTILINE), (
             f"{page.name}: no command"
         )
 

@@ -1,14 +1,15 @@
 """Remembers where each connection fetches and how fast the logs grow, so that a leader can explain a group's lag.
 
-A fetch only stores its request. Every ten seconds, and before a question is answered, `collect` reduces each
-connection's last request to its offsets in this broker's partitions.
+A fetch only stores its request. `collect` reduces each connection's last request to its offsets in this broker's partitions:
+every ten seconds, before a question is answered, and whenever the stored requests have grown too large.
 """
 
 import asyncio
 from collections import deque
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from automq_broker.concurrency.time_slicer import run_sliced
+from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.engine.engine import Engine
 from automq_broker.engine.partition import Partition
 from automq_broker.kernel.ids import StreamId
@@ -21,6 +22,8 @@ _POSITION_SAMPLES, _END_SAMPLES = 7, 5
 _CLOSED_KEPT_S: Final = 60.0
 """A client that is throttled for long reconnects, and does not fetch meanwhile."""
 _FETCHED_KEPT: Final = 16
+_STORED_ROWS_MAX: Final = 200_000
+"""Stored requests are outside the memory limit for requests in flight. So many topics and partitions take about 40 MB."""
 
 
 class Sample(NamedTuple):
@@ -68,17 +71,37 @@ class FetchActivity:
     """The recent fetches of all connections, and the recent end offsets of all partitions."""
 
     def __init__(self) -> None:
-        self.requests: dict[int, tuple[Any, FetchRequest, float]] = {}
-        """The context, request and loop time of each connection's last fetch since `collect`. The Fetch handler sets it."""
+        self._requests: dict[int, tuple[Any, FetchRequest, float, int]] = {}
+        """The context, request, loop time and rows of each connection's last fetch since `collect`."""
+        self._rows = 0
+        """The sum of the rows in `_requests`."""
+        self._is_full = asyncio.Event()
         self.fetchers: dict[int, Fetcher] = {}
         """By connection id."""
         self._ends: deque[Sample] = deque(maxlen=_END_SAMPLES)
 
     async def run(self, engine: Engine) -> None:
         """Take samples until cancelled."""
+        loop = asyncio.get_running_loop()
         while True:
-            await asyncio.sleep(_INTERVAL_S)
-            await run_sliced(self._sample(engine, asyncio.get_running_loop().time()))
+            sample_at = loop.time() + _INTERVAL_S
+            while await self._fills_before(sample_at):
+                await run_sliced(self.collect(engine), Priority.URGENT)
+            await run_sliced(self._sample(engine, loop.time()))
+
+    def store(self, context: Any, request: FetchRequest, partitions: int) -> None:
+        """Keep a connection's latest request, which names so many partitions."""
+        rows, before = partitions + len(request.topics), self._requests.get(context.connection_id)
+        self._requests[context.connection_id] = context, request, asyncio.get_running_loop().time(), rows
+        self._rows += rows - (before[3] if before else 0)
+        if self._rows > _STORED_ROWS_MAX:
+            self._is_full.set()
+
+    async def _fills_before(self, deadline: float) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(deadline):
+                await self._is_full.wait()
+        return asyncio.get_running_loop().time() < deadline and self._is_full.is_set()
 
     def waited(self, context: Any, since: float) -> None:
         """Note that a fetch has waited for storage from that loop time until now."""
@@ -91,8 +114,10 @@ class FetchActivity:
 
     def collect(self, engine: Engine) -> Steps[None]:
         """Update `fetchers` from the stored requests."""
-        requests, self.requests = self.requests, {}
-        for context, request, time in requests.values():
+        requests, self._requests, self._rows = self._requests, {}, 0
+        self._is_full.clear()
+        while requests:  # each request is freed in its own step
+            _, (context, request, time, _) = requests.popitem()
             offsets: dict[StreamId, int] = {}
             fetched: list[tuple[str, int]] = []
             for topic in request.topics:

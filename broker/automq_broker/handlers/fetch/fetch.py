@@ -99,8 +99,9 @@ def handle(request: FetchRequest, context: RequestContext) -> Any:
     if request.session_id != _NO_SESSION:
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
     context.client_rack = request.rack_id
-    context.services.fetches.requests[context.connection_id] = context, request, asyncio.get_running_loop().time()
-    if fast_fetch.row_count(request) > WHOLE_PARTITIONS_MAX:
+    partitions = fast_fetch.row_count(request)
+    context.services.fetches.store(context, request, partitions)
+    if partitions > WHOLE_PARTITIONS_MAX:
         poll = LongPoll(poll_deadline(request, context))
         context.peer.end_long_poll = poll.end
         return _fetch_in_parts(request, poll, context)
