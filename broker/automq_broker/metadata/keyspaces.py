@@ -101,6 +101,31 @@ class TakenStreams:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Outage:
+    """Since when and why a broker is out of service. It counts only while the broker is at `broker_epoch`."""
+
+    broker_epoch: int
+    began_ms: int
+    cause: str
+    partitions: int
+    """Those that were open on the broker, less those that a follower has taken."""
+    has_takeover: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Failover:
+    """A completed takeover of a broker's partitions. `taken_by` is the follower or the survivor, if one ran it."""
+
+    node_id: int
+    began_ms: int
+    duration_ms: int
+    cause: str
+    partitions: int
+    method: str
+    taken_by: int = NO_NODE
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class TopicLimits:
     """The maxima of a topic policy. None sets no limit."""
 
@@ -209,6 +234,12 @@ PAIRINGS: Final = _declare("pairings", key=INTEGER, value=json_of(Pairing, cache
 
 TAKEN_STREAMS: Final = _declare("taken-streams", key=INTEGER, value=json_of(TakenStreams, cached=64))
 """By node id, the streams of which that node's WAL may have batches that were never acknowledged. See `copies`."""
+
+OUTAGES: Final = _declare("outages", key=INTEGER, value=json_of(Outage, cached=256))
+"""The current outage of each broker, by node id. See `control.failovers`."""
+
+FAILOVERS: Final = _declare("failovers", key=INTEGER, value=json_of(Failover, cached=64))
+"""The last failovers, by a number that grows. See `control.failovers`."""
 
 TAKEOVERS: Final = _declare("takeovers", key=TEXT, value=_BOOLEAN)
 """Written by earlier releases, and no longer read. The name stays taken."""

@@ -87,6 +87,23 @@ STORED = {
         {3: keyspaces.TakenStreams(broker_epoch=7, stream_ids=(4, 9))},
         {"3": '{"broker_epoch":7,"stream_ids":[4,9]}'},
     ),
+    "outages": (
+        keyspaces.OUTAGES,
+        {3: keyspaces.Outage(broker_epoch=7, began_ms=5, cause="silent", partitions=4, has_takeover=True)},
+        {"3": '{"began_ms":5,"broker_epoch":7,"cause":"silent","has_takeover":true,"partitions":4}'},
+    ),
+    "failovers": (
+        keyspaces.FAILOVERS,
+        {
+            1: keyspaces.Failover(
+                node_id=3, began_ms=5, duration_ms=9, cause="silent", partitions=4, method="follower", taken_by=2
+            )
+        },
+        {
+            "1": '{"began_ms":5,"cause":"silent","duration_ms":9,"method":"follower","node_id":3,"partitions":4,'
+            '"taken_by":2}'
+        },
+    ),
     "erased-until": (keyspaces.ERASED_UNTIL, {3: 1_700_000_000_000}, {"3": "1700000000000"}),
     "last-erasure": (keyspaces.LAST_ERASURE, {"requested.ms": 5}, {"requested.ms": "5"}),
     "restore-origin": (

@@ -24,7 +24,7 @@ from automq_broker.controller.log.image import WAKES_PER_ITERATION, MetadataImag
 from automq_broker.controller.log.snapshots import SnapshotMaintenance, TermCounters, encode_in_slices
 from automq_broker.kernel.errors import AutomqError, Bug, ClientFault, Fenced, NotMine, Refused, Retry
 from automq_broker.metadata.commands import AllocateProducerIds, Command, SetConfigs
-from automq_broker.metadata.control import producer_ids
+from automq_broker.metadata.control import failovers, producer_ids
 from automq_broker.metadata.invariants import check_draft
 from automq_broker.metadata.points import AddPoint, last_number
 from automq_broker.metadata.records import Record
@@ -292,7 +292,8 @@ class Term:
             except _REFUSALS as refusal:
                 answers.append(refusal)
             else:
-                add(decision.records)
+                history = failovers.noted(draft, waiting.command, decision.records, self._clock.now_ms())
+                add((*decision.records, *history))
                 answers.append(decision.result)
             before, touched = touched, draft.touched_rows
             if touched >= _ROWS_PER_BATCH or isinstance(waiting.command, AddPoint):
