@@ -23,6 +23,7 @@ from automq_broker.admin.cluster_actions import ClusterActions, SavingCopy, Unkn
 from automq_broker.admin.cost import ClusterCost
 from automq_broker.admin.failover_report import FailoverReport
 from automq_broker.admin.http import Handler, Request, Response, Routes, describe_validation_error, problem
+from automq_broker.admin.impact import ClusterImpact
 from automq_broker.admin.import_calls import ImportCalls, ImportRequest
 from automq_broker.admin.openapi import description
 from automq_broker.admin.point_calls import PointCalls, PointRefused, PointRequest, list_points
@@ -38,6 +39,7 @@ from automq_broker.contract import admin
 from automq_broker.contract.admin import refusals
 from automq_broker.contract.admin.erasure import EraseRequest
 from automq_broker.contract.admin.failover_readiness import FailoverReadinessRequest
+from automq_broker.contract.admin.impact import IMPACT
 from automq_broker.contract.admin.restore import ReleaseClusterHoldsRequest
 from automq_broker.contract.admin.topic_policies import TopicPoliciesRequest
 from automq_broker.contract.admin.trash import PurgeRequest, ReleaseHoldRequest, RestoreRequest
@@ -92,6 +94,7 @@ class ClusterApi:
         self._actions: ClusterActions | None = None
         self._engine: Engine | None = None
         self.failover = FailoverReport(clock)
+        self.impact: ClusterImpact | None = None
         self.is_takeover_stuck: Callable[[], bool] = lambda: False
         self.own_token_check: Callable[[], OwnTokenCheck | None] = lambda: None
         self.required_tls: admin.RequiredTls | None = None
@@ -186,8 +189,8 @@ class ClusterApi:
         if call.question is not None:
             return await self._change(actions, call.question.model_validate_json(request.body or b"null"))
         _check_query(call, request)
-        if call is admin.COST:
-            return await cost.report()
+        if call in (admin.COST, IMPACT):
+            return await (cost.report() if call is admin.COST else _started(self.impact).report())
         if call is admin.RELEASE_EFFECTS:
             return await release_effects(_started(self._engine))
         if call is admin.TABLES:

@@ -23,6 +23,7 @@ from automq_broker.contract.admin.restore import ClusterHolds, ReleaseClusterHol
 from automq_broker.contract.admin.topic_policies import TopicPoliciesChanged, TopicPoliciesRequest
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.decision_log import DecisionLog
+from automq_broker.controller.balancing.takeover_log import note_grant
 from automq_broker.controller.config import Quorum
 from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
 from automq_broker.handlers.context import BrokerConfigs
@@ -180,12 +181,7 @@ class ClusterActions:
             TakeOverNode(node_id=node_id, expected_epoch=epoch, takeover=request.rescue)
         )
         if not is_repeated:
-            self._decisions.note(
-                "rescue",
-                f"broker {node_id}",
-                f"epoch {granted.broker_epoch} granted to an adopter",
-                f"an operator found epoch {epoch} dead or unreachable (takeover {request.rescue})",
-            )
+            note_grant(self._decisions, self._metadata.state, node_id, "an adopter")
         return admin.RescueGranted(node_id=node_id, broker_epoch=granted.broker_epoch)
 
     async def adopt_done(self, request: admin.AdoptDoneRequest) -> admin.Done:

@@ -8,12 +8,13 @@ the metadata keeps. Lists of partitions are built in steps.
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 
 from automq_broker.cluster_jobs.restore_holds import restored_from
 from automq_broker.contract import admin
+from automq_broker.contract.admin.views import IMPACT_VIEW
 from automq_broker.contract.durability import WalKind
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import NodeId
@@ -58,6 +59,32 @@ def tally(state: State) -> PartitionCounts:
     return found
 
 
+def waiting_at(state: State) -> Counter[int]:
+    """Count partitions by the broker that has them open, or else is to open them."""
+    found: Counter[int] = Counter()
+    for (assigned, owner), count in state.placement_counts.items():
+        found[assigned if owner == NO_NODE else owner] += count
+    return found
+
+
+def not_open_on(state: State, node_ids: Collection[int], only: str = "") -> Steps[dict[str, dict[int, int]]]:
+    """Find the partitions that none of these brokers has open, in all topics or `only` in one.
+
+    The result has the broker that has each of them open, or else is to open it, by topic and index.
+    """
+    found: dict[str, dict[int, int]] = {}
+    if all(owner in node_ids for _, owner in state.placement_counts):
+        return found
+    for name in [only] if only else list(state.topic_ids):
+        topic_id = state.topic_ids.get(name)
+        for stream_id in () if topic_id is None else state.stored_topics[topic_id].streams[:]:
+            stream = state.streams.get(stream_id)
+            if stream is not None and not (stream.is_open and stream.owner in node_ids):
+                found.setdefault(name, {})[stream.partition] = stream.owner if stream.is_open else stream.assigned
+            yield 1
+    return found
+
+
 def cluster(state: State, answered_by: int, controller: admin.Controller) -> admin.Cluster:
     """GET /v1/cluster."""
     found = tally(state)
@@ -93,6 +120,7 @@ def cluster(state: State, answered_by: int, controller: admin.Controller) -> adm
             admin.TOPIC_TRASH,
             admin.SCHEMA_REGISTRY,
             admin.OPTIONAL_TLS,
+            IMPACT_VIEW,
         ),
         durability=durability_status.of_cluster(state),
         restored_from=restored_from(state),

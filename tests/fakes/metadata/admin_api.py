@@ -16,6 +16,7 @@ from uuid import UUID
 from automq_broker.admin.api import ClusterApi
 from automq_broker.admin.cost import ClusterCost
 from automq_broker.admin.http import Request, Response, json_response, text
+from automq_broker.admin.impact import ClusterImpact
 from automq_broker.admin.point_calls import PointCalls
 from automq_broker.admin.server import AdminServer
 from automq_broker.admin.token import Token
@@ -25,6 +26,7 @@ from automq_broker.contract import admin
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.decision_log import DecisionLog
 from automq_broker.controller.config import Quorum
+from automq_broker.coordinators.waiting_groups import WaitingGroups
 from automq_broker.cost.prices import Prices
 from automq_broker.engine.config import EngineConfig
 from automq_broker.engine.data_store import DataStore
@@ -73,6 +75,18 @@ class _EmptyGroups:
     def fetch(self, request: FetchRequest, encode: Callable[[FetchAnswer], Any]) -> Any:
         return encode(FetchAnswer())
 
+    waiting = WaitingGroups(FixedClock())
+
+    def group_ids(self) -> list[str]:
+        return []
+
+    def load_errors(self) -> dict[int, int]:
+        return {}
+
+
+async def _report_of_last_release(node_id: int, request: object) -> SimpleNamespace:
+    return SimpleNamespace(report=b"null")
+
 
 async def _quorum() -> Quorum:
     """Brokers 1 and 2 run this release; the others report no feature levels, like the previous release."""
@@ -105,6 +119,14 @@ def _serve(
     api.serve(metadata, lambda: controller, balancer, sweeper, LiveConfigs(load_settings(), metadata), cost, _quorum)
     api.serve_links(link_control_of(metadata, FixedClock(), Unconnected()))
     api.serve_tables(_EmptyGroups())
+    api.impact = ClusterImpact(
+        node_id=1,
+        metadata=metadata,
+        groups=_EmptyGroups(),
+        clock=FixedClock(),
+        has_controller=lambda: True,
+        query_peer=_report_of_last_release,
+    )
     api.serve_release_effects(SimpleNamespace(metadata=metadata))  # without a hold, it needs no other part of an engine
     collector = PointCollector(
         bucket=MemoryBucket(bucket), metadata=metadata, config=EngineConfig(), clock=FixedClock(), rng=rng

@@ -115,6 +115,26 @@ def test_status_names_a_fenced_broker(shell: Shell, world: MetaWorld) -> None:
     assert "broker 1: " not in ended.out
 
 
+def test_status_names_the_first_offline_topics_and_says_what_it_cannot_know(shell: Shell, world: MetaWorld) -> None:
+    world.start(3)
+    for name in ("__consumer_offsets", *(f"t{number:02}" for number in range(11))):
+        for partition in world.topic(name, 12, owners=(3,) * 12).partitions:
+            world.open(partition.stream_id)
+    world.do(FenceNode(node_id=NodeId(3), broker_epoch=world.epochs[3]))
+    said = shell.cluster("status").out
+    assert "144 partitions wait for its return, or for a takeover by the operator or `automq adopt`\n" in said
+    assert "t09 (0, 1, 2, 3, 4, 5, 6, 7, 8, 9 and 2 more) and 2 more\n" in said
+    assert "offline partitions of __consumer_offsets (12) have no coordinator" in said
+    assert "not all groups of broker 2 could be checked" in said, "it answers as the last release does"
+    assert "Runbook     docs/runbooks/AutoMQBrokerFenced.md" in said
+    world.do(TakeOverNode(node_id=NodeId(3), expected_epoch=world.epochs[3], takeover=UUID(int=1)))
+    impact = json.loads(shell.cluster("status", "--json").out)["impact"]
+    assert [(each["node_id"], each["waits_for"]) for each in impact["brokers"]] == [
+        (3, "an adopter to start on its WAL")
+    ]
+    assert (impact["offline_topic_count"], impact["runbook"]) == (12, "AutoMQRecoveryStuck")
+
+
 @pytest.mark.parametrize("is_alone", [True, False])
 def test_status_reports_what_a_ready_broker_cannot_do(shell: Shell, world: MetaWorld, is_alone: bool) -> None:
     well = json.loads((shell.data / CLUSTER_FILE).read_text())["admin"][-1]

@@ -12,6 +12,7 @@ from automq_broker.controller.balancing.decision_log import DecisionLog
 from automq_broker.controller.balancing.recovery_times import RecoveryTimes
 from automq_broker.controller.balancing.takeover_log import TakeoverLog
 from automq_broker.metadata.commands import TakeoverDone, TakeOverNode
+from automq_broker.metadata.control import failovers
 from automq_broker.metadata.rows import NodeStatus
 from fakes.metadata.cluster_world import ClusterWorld, Member
 from fakes.virtual_time import run_virtual
@@ -47,6 +48,27 @@ def test_a_dead_broker_is_counted_stage_by_stage_with_the_seconds_of_each():
         fenced, drained = (after[metrics.RECOVERY_STAGES.name, stage] for stage in ("FENCED", "RESCUING"))
         assert fenced == Total(1, pytest.approx(4, abs=0.5))
         assert drained == Total(1, pytest.approx(7, abs=0.5))
+
+    run_virtual(scenario())
+
+
+def test_a_failover_keeps_its_start_and_cause_when_the_controller_changes_meanwhile():
+    async def scenario():
+        world = ClusterWorld()
+        first, second, third, *_ = await world.cluster(5)
+        world.kill(second)
+        while world.status_of(1, third) is not NodeStatus.FENCED:
+            await asyncio.sleep(0.1)
+        fenced_ms = world.clock.now_ms()
+        world.kill(first)
+        await asyncio.sleep(30)
+        grant = TakeOverNode(
+            node_id=1, expected_epoch=second.broker_epoch, takeover=Survivor(2, third.broker_epoch).key
+        )
+        await third.node.submit(TakeoverDone(node_id=1, broker_epoch=(await third.node.submit(grant)).broker_epoch))
+        (stored,) = failovers.newest_first(await world.truth())
+        assert (stored.node_id, stored.cause, stored.method, stored.taken_by) == (1, "silent", "survivor", 2)
+        assert (stored.began_ms - fenced_ms, stored.duration_ms) == pytest.approx((0, 30_000), abs=1000)
 
     run_virtual(scenario())
 
@@ -87,6 +109,6 @@ def test_only_the_controller_counts_a_takeover_and_names_the_survivor_in_its_dec
             {"survivor": 0, "adopter": 0},
         ]
         (entry,) = decisions.newest_first()
-        assert (entry.subject, entry.decision) == ("broker 1", f"epoch {epoch - 2} granted to broker 2")
+        assert (entry.subject, entry.decision) == ("broker 1", f"broker 2 takes over 0 partitions at epoch {epoch - 2}")
 
     run_virtual(scenario())

@@ -1,21 +1,22 @@
 """`automq cluster status`: a summary of the cluster's health."""
 
+import json
+
 import click
 
-from automq_broker.commands.cluster.options import DEGRADED, client_options, show
+from automq_broker.commands.cluster.options import DEGRADED, client_options
 from automq_broker.commands.common.admin_client import AdminClient
-from automq_broker.commands.common.output import echo, time_text
+from automq_broker.commands.common.output import counted, echo, printable_json, time_text
 from automq_broker.contract import admin
+from automq_broker.contract.admin.impact import IMPACT, Failover, Impact
 from automq_broker.contract.admin.restore import RestoredFrom
+from automq_broker.contract.admin.views import IMPACT_VIEW
 from automq_broker.contract.durability import Durability
 from automq_broker.contract.durability_report import follower_texts
 from automq_broker.contract.restore import RELEASE_COMMAND
 
-_STATUS_PROBLEMS = {
-    admin.BrokerStatus.RECOVERING: "it is replaying its WAL",
-    admin.BrokerStatus.FENCED: "the controller gets no heartbeat from it",
-    admin.BrokerStatus.RESCUING: "its WAL is being recovered",
-}
+_LABELS = {admin.BrokerStatus.ACTIVE: "Silent", admin.BrokerStatus.STOPPED: "Missing"}
+_FAILOVERS_SHOWN = 5
 
 
 @click.command(
@@ -31,6 +32,8 @@ Examples:
 def command(client: AdminClient, as_json: bool) -> None:
     """Show a summary of the cluster's health.
 
+    It includes what a failure affects, and the last failovers.
+
     Exits with status 0 if the cluster is healthy, and 3 if a broker is missing or unhealthy, a partition is moving or a
     recovery is in progress.
 
@@ -42,17 +45,35 @@ def command(client: AdminClient, as_json: bool) -> None:
     not respond in time is listed, and counts as unhealthy once it is fenced.
     """
     cluster = client.send_request(admin.CLUSTER, admin.Cluster)
-    is_healthy = set(cluster.brokers) <= {admin.BrokerStatus.ACTIVE, admin.BrokerStatus.STOPPED}
+    impact = client.send_request(IMPACT, Impact) if IMPACT_VIEW in cluster.capabilities else None
+    if as_json:
+        both = cluster.model_dump(mode="json") | {"impact": impact and impact.model_dump(mode="json")}
+        click.echo(printable_json(json.dumps(both, indent=2, ensure_ascii=False)))
+    else:
+        echo(*_summary(cluster, impact))
+    problems = client.problems()
+    for url, problem in problems.items():
+        echo(f"Problem     {url}: {problem}", err=as_json)
+    for url in client.silent():
+        echo(f"Silent      {url}: no response in time, so its health is unknown", err=as_json)
+    if problems or _is_degraded(cluster):
+        raise SystemExit(DEGRADED)
+
+
+def _is_degraded(cluster: admin.Cluster) -> bool:
+    is_serving = set(cluster.brokers) <= {admin.BrokerStatus.ACTIVE, admin.BrokerStatus.STOPPED}
+    is_offline = cluster.partitions_served < cluster.partitions
+    return not is_serving or is_offline or bool(cluster.brokers_lost or cluster.partitions_moving)
+
+
+def _summary(cluster: admin.Cluster, impact: Impact | None) -> list[str]:
     controller = cluster.controller
     active = f"broker {controller.node_id} at {controller.endpoint}, epoch {controller.epoch}"
-    show(
-        cluster,
-        as_json,
+    return [
         f"Cluster     {cluster.cluster_id}",
         f"Controller  {active if controller.node_id is not None else 'not known yet'}",
         f"Brokers     {', '.join(f'{count} {name}' for name, count in cluster.brokers.items()) or 'none'}",
-        *(() if is_healthy or as_json else _unhealthy_brokers(client)),
-        *(f"Missing     broker {node_id}: it died and has not restarted" for node_id in cluster.brokers_lost),
+        *_affected(cluster, impact),
         f"Topics      {cluster.topics}",
         f"Partitions  {cluster.partitions}, {cluster.partitions_served} served, {cluster.partitions_moving} moving",
         f"Recoveries  {cluster.recoveries}",
@@ -61,22 +82,34 @@ def command(client: AdminClient, as_json: bool) -> None:
         *_restore(cluster.restored_from),
         *_holds(cluster),
         *_upgrade(cluster),
-    )
-    problems = client.problems()
-    for url, problem in problems.items():
-        echo(f"Problem     {url}: {problem}", err=as_json)
-    for url in client.silent():
-        echo(f"Silent      {url}: no response in time, so its health is unknown", err=as_json)
-    if problems or not is_healthy or cluster.brokers_lost or cluster.partitions_moving or cluster.recoveries:
-        raise SystemExit(DEGRADED)
-
-
-def _unhealthy_brokers(client: AdminClient) -> list[str]:
-    return [
-        f"{each.status.capitalize():<12}broker {each.node_id}: {_STATUS_PROBLEMS[each.status]}"
-        for each in client.send_request(admin.BROKERS, admin.Brokers).brokers
-        if each.status in _STATUS_PROBLEMS
+        *_failovers(impact.failovers if impact else ()),
     ]
+
+
+def _affected(cluster: admin.Cluster, impact: Impact | None) -> list[str]:
+    """Return the lines about failed brokers, offline topics and waiting groups, and their runbooks."""
+    if impact is None:
+        unknown = f"Unknown     what is affected: broker {cluster.answered_by} runs an earlier release"
+        return [f"{unknown}; see `automq cluster brokers`"] if _is_degraded(cluster) else []
+    lines = []
+    for each in impact.brokers:
+        lines.append((_LABELS.get(each.status, each.status.capitalize()), f"broker {each.node_id}: {each.cause}"))
+        if each.partitions:
+            lines.append(("", each.waiting_text))
+    runbooks = dict.fromkeys(filter(None, (impact.runbook, *(each.runbook for each in impact.brokers))))
+    lines += [*impact.details(), *(("Runbook", f"docs/runbooks/{name}.md") for name in runbooks)]
+    return [f"{label:<12}{text}" for label, text in lines]
+
+
+def _failovers(found: tuple[Failover, ...]) -> list[str]:
+    lines = [
+        f"Failover    {time_text(each.began_ms)} broker {each.node_id}: {each.cause}; "
+        f"{counted(each.partitions, 'partition')} recovered {each.duration_ms / 1000:.1f} s later "
+        f"by {each.recovered_by}"
+        for each in found[:_FAILOVERS_SHOWN]
+    ]
+    more = len(found) - len(lines)
+    return [*lines, f"Failover    and {more} earlier, which --json lists"] if more else lines
 
 
 def _restore(found: RestoredFrom | None) -> list[str]:

@@ -27,6 +27,8 @@ SCHEMA_REGISTRY: Final = "schema-registry"
 """In `Cluster.capabilities`: the release has the built-in schema registry and accepts its settings."""
 OPTIONAL_TLS: Final = "optional-tls"
 """In `Cluster.capabilities`: the release accepts automq.tls.allow.plaintext."""
+IMPACT_VIEW: Final = "impact"
+"""In `Cluster.capabilities`: the release serves GET /v1/impact."""
 
 TOPIC_FOLLOWERS_MAX: Final = 6
 """The most rows in `TopicDurability.followers`."""

@@ -5,7 +5,10 @@ from collections.abc import Sequence
 from automq_broker.contract.takeover import survivor_of
 from automq_broker.controller.balancing.decision_log import DecisionLog
 from automq_broker.controller.node import MetadataNode
+from automq_broker.kernel.ids import NodeId
+from automq_broker.metadata.control import failovers
 from automq_broker.metadata.records import NodeTakenOver, Record, of_kind
+from automq_broker.metadata.state import State
 
 
 class TakeoverLog:
@@ -26,9 +29,12 @@ class TakeoverLog:
         survivor = survivor_of(grant.takeover)
         self.granted["adopter" if survivor is None else "survivor"] += 1
         if survivor is not None:  # the admin API notes the grants that it requests
-            self._decisions.note(
-                "rescue",
-                f"broker {grant.node_id}",
-                f"epoch {grant.broker_epoch} granted to broker {survivor.node_id}",
-                "its WAL is in the bucket, and it is silent or has alone lost that bucket",
-            )
+            note_grant(self._decisions, self._metadata.state, NodeId(grant.node_id), f"broker {survivor.node_id}")
+
+
+def note_grant(decisions: DecisionLog, state: State, node_id: NodeId, recipient: str) -> None:
+    """Add a committed grant to the decision log, with its cause and the number of partitions."""
+    if (node := state.nodes.get(node_id)) is not None:
+        count = failovers.open_count(state, node_id)
+        decision = f"{recipient} takes over {count} partition{'' if count == 1 else 's'} at epoch {node.broker_epoch}"
+        decisions.note("rescue", f"broker {node_id}", decision, failovers.cause_of(state, node))
