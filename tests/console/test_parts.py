@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 from aiokafka.partitioner import murmur2 as reference_murmur2
+from automq_broker.assembly.console import console_url
 from automq_broker.console import assets, scan, sessions
 from automq_broker.console.access import console_access
 from automq_broker.console.activity import RateHistory
@@ -61,6 +62,20 @@ def test_who_gets_in_follows_from_the_listeners(
     metadata = SimpleNamespace(state=SimpleNamespace(nodes={1: SimpleNamespace(endpoints=endpoints)}))
     access = console_access(settings, metadata, None, EverythingAllowed(), lambda _: ssl.create_default_context)
     assert (access.is_open, access.shared is not None, access.mechanisms) == (is_open, token_reads_records, mechanisms)
+
+
+@pytest.mark.parametrize(
+    ("line", "url"),
+    [
+        ("admin.listener=[::1]:9645", "http://[::1]:9645/console/"),
+        ("admin.listener=0.0.0.0:9644", "http://kafka-1.example:9644/console/"),
+        ("automq.console.mode=off", None),
+    ],
+)
+def test_other_consoles_get_an_address_that_a_browser_can_open(tmp_path: Path, line: str, url: str | None) -> None:
+    file = tmp_path / "server.properties"
+    file.write_text(f"advertised.listeners=PLAINTEXT://kafka-1.example:9092\n{line}")
+    assert console_url(load_settings(config_file=file)) == url
 
 
 def test_sessions_end_when_idle_when_old_and_when_too_many() -> None:

@@ -7,7 +7,7 @@ import asyncio
 import time
 from array import array
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from typing import Final, NamedTuple
 
 from automq_broker.metadata.records import (
@@ -30,14 +30,19 @@ _CHANGES_MAX: Final = 200
 class RateHistory:
     """One hour of samples of this broker's load: (epoch seconds, bytes in per second, bytes out per second, cores used)."""
 
-    def __init__(self, clock: Clock, bytes_in_and_out: Callable[[], tuple[int, int]]) -> None:
+    def __init__(
+        self, clock: Clock, bytes_in_and_out: Callable[[], tuple[int, int]], leaders: Callable[[], Set[int]] = frozenset
+    ) -> None:
+        """`leaders` returns the brokers that have open partitions."""
         self._clock = clock
+        self._leaders = leaders
+        self._leader_changes: deque[tuple[float, list[int]]] = deque(maxlen=_POINTS_MAX)
         self._counters: Callable[[], tuple[float, ...]] = lambda: (*bytes_in_and_out(), time.process_time())
         self._points = array("d")
 
     async def run(self) -> None:
         """Sample until cancelled. Samples are aligned to the wall clock, so that those of all brokers can be summed."""
-        before, began = self._counters(), self._clock.monotonic()
+        before, began, led_before = self._counters(), self._clock.monotonic(), self._leaders()
         while True:
             now_s = self._clock.now_ms() / 1000
             due_s = (round(now_s / _STEP_S) + 1) * _STEP_S
@@ -46,7 +51,19 @@ class RateHistory:
             rates = [round((new - old) / (ended - began), 3) for new, old in zip(counted, before, strict=True)]
             self._points.extend([due_s, *rates])
             del self._points[: -_POINTS_MAX * _FIELDS]
-            before, began = counted, ended
+            leading = self._leaders()
+            led = sorted({*led_before, *leading})
+            if not self._leader_changes or self._leader_changes[-1][1] != led:
+                self._leader_changes.append((due_s, led))
+            before, began, led_before = counted, ended, leading
+
+    def leaders_since(self, epoch_s: float) -> list[tuple[float, list[int]]]:
+        """Return which brokers had open partitions from which sample on, oldest first.
+
+        The cluster's rate at a time needs a sample of each of them, and a broker loses its samples when it restarts.
+        """
+        changes = list(self._leader_changes)
+        return changes[max(0, sum(at <= epoch_s for at, _ in changes) - 1) :]
 
     def since(self, epoch_s: float) -> list[list[float]]:
         """Return the samples taken at or after `epoch_s`, oldest first."""

@@ -2,7 +2,7 @@
 
 import contextlib
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from http import HTTPStatus
 from typing import Final
 
@@ -53,8 +53,15 @@ class Console:
     """
 
     def __init__(
-        self, access: AccessPolicy, views: Views | None, external: Registry | None, reader: RegistryReader | None = None
+        self,
+        access: AccessPolicy,
+        views: Views | None,
+        external: Registry | None,
+        reader: RegistryReader | None = None,
+        consoles: Callable[[], Awaitable[Json]] | None = None,
     ) -> None:
+        """`consoles` returns the addresses of the brokers' consoles. It is None unless a broker serves this one."""
+        self._consoles = consoles
         self._access = access
         self._assets = Assets()
         self._sessions = Sessions(access)
@@ -129,6 +136,7 @@ class Console:
             "has_subjects": self._calls.has_subjects,
             "why_no_kafka": self._calls.why_no_kafka(visitor),
             "why_no_cluster": await self._calls.why_no_cluster(visitor),
+            "consoles": self._consoles and await self._consoles(),
         }
 
     @contextlib.contextmanager

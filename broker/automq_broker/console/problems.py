@@ -5,13 +5,15 @@ from typing import Final, NamedTuple
 
 from automq_broker.console.values import Json
 from automq_broker.contract import metrics
-from automq_broker.contract.admin import Broker, BrokerStatus, Cluster
+from automq_broker.contract.admin import BrokerStatus, Cluster
+from automq_broker.contract.admin.impact import FailedBroker, Impact, listed
 from automq_broker.contract.admin.links import FAILED, Link
 
 ADVICE: Final = {
     "AutoMQNoController": "Check that the brokers can reach the bucket. One of them will then become the controller.",
     "AutoMQMovesStuck": "Clients retry in the meantime. The Activity page shows which broker each move is waiting for.",
     "AutoMQBrokerDown": "Check its process and its logs. Acknowledged records are safe in its WAL or in the bucket.",
+    "AutoMQBrokerNotReady": "Its partitions reopen once it has replayed its WAL. Check its logs if this takes minutes.",
     "AutoMQBrokerFenced": "The broker is unfenced on its next heartbeat. If it is dead, the operator recovers its WAL.",
     "AutoMQRecoveryStuck": "Its partitions reopen elsewhere once its WAL is uploaded. Investigate if this takes minutes.",
     "AutoMQFailoverNotReady": "After a node failure, partitions could stay offline.",
@@ -27,6 +29,13 @@ ADVICE: Final = {
 """Advice by runbook name."""
 
 _NAMED_MAX: Final = 12
+_STATES: Final = {
+    BrokerStatus.RECOVERING: "is starting",
+    BrokerStatus.ACTIVE: "may be down",
+    BrokerStatus.FENCED: "is fenced",
+    BrokerStatus.RESCUING: "is failing over",
+    BrokerStatus.STOPPED: "is down",
+}
 _RESOURCES: Final = {metrics.PROCESSING: "processing capacity", metrics.WAL: "WAL throughput"}
 
 
@@ -36,23 +45,32 @@ class Problem(NamedTuple):
     summary: str
     advice: str
     runbook: str
+    details: Sequence[str] = ()
 
 
-def problems(cluster: Cluster, brokers: Sequence[Broker], loads: Mapping[int, Json | None]) -> list[Problem]:
+def problems(cluster: Cluster, impact: Impact, loads: Mapping[int, Json | None]) -> list[Problem]:
     """Return the current problems.
 
     `loads` holds the report of each broker that was queried, or None if it did not respond.
     """
+    affected = [_failed(each) for each in impact.brokers if each.partitions or each.status != BrokerStatus.RECOVERING]
+    if impact.offline_partitions:
+        summary = f"No leader for {impact.offline_partitions} of {cluster.partitions} partitions"
+        is_moving = impact.runbook == "AutoMQMovesStuck"
+        advice = ADVICE[impact.runbook] if is_moving else "Their producers and consumers retry until they have one."
+        affected.append(
+            Problem(summary, advice, impact.runbook, [f"{label} {text}" for label, text in impact.details()])
+        )
+    failed = {each.node_id for each in impact.brokers}
     found = [
-        (runbook, f"Broker {broker.node_id} {what}")
-        for broker in brokers
-        for runbook, what in _of_broker(broker, cluster, loads)
+        (runbook, f"Broker {node_id} {what}")
+        for node_id, load in loads.items()
+        if load is not None or node_id not in failed
+        for runbook, what in _of_load(load)
     ]
     if cluster.controller.node_id is None:
         found.append(("AutoMQNoController", "No controller is active"))
-    if unserved := cluster.partitions - cluster.partitions_served:
-        found.append(("AutoMQMovesStuck", f"No leader for {unserved} of {cluster.partitions} partitions"))
-    return [Problem(summary, ADVICE[runbook], runbook) for runbook, summary in found]
+    return affected + [Problem(summary, ADVICE[runbook], runbook) for runbook, summary in found]
 
 
 def link_problems(links: Sequence[Link]) -> list[Problem]:
@@ -84,25 +102,18 @@ def failover_warnings(report: Json) -> list[Problem]:
 
 
 def _named(node_ids: Sequence[int]) -> str:
-    more = f" and {len(node_ids) - _NAMED_MAX} more" if len(node_ids) > _NAMED_MAX else ""
-    return f"broker{'s' if len(node_ids) > 1 else ''} {', '.join(map(str, node_ids[:_NAMED_MAX]))}{more}"
+    return f"broker{'s' if len(node_ids) > 1 else ''} {listed(node_ids[:_NAMED_MAX], len(node_ids))}"
 
 
-def _of_broker(broker: Broker, cluster: Cluster, loads: Mapping[int, Json | None]) -> Iterator[tuple[str, str]]:
-    load = loads.get(broker.node_id)
-    if broker.status is BrokerStatus.FENCED:
-        yield "AutoMQBrokerFenced", "is fenced: the controller receives no heartbeats from it"
-    elif broker.status is BrokerStatus.RESCUING:
-        yield "AutoMQRecoveryStuck", "died: its WAL is being recovered"
-    elif broker.node_id in cluster.brokers_lost:
-        yield "AutoMQBrokerDown", "died and has not been restarted"
-    elif broker.node_id in loads and load is None:
+def _failed(broker: FailedBroker) -> Problem:
+    summary = f"Broker {broker.node_id} {_STATES[broker.status]}: {broker.cause}"
+    return Problem(summary, ADVICE[broker.runbook], broker.runbook, [broker.waiting_text] if broker.partitions else [])
+
+
+def _of_load(load: Json | None) -> Iterator[tuple[str, str]]:
+    if load is None:
         yield "AutoMQBrokerDown", "does not respond"
-    if load is not None:
-        yield from _of_load(load)
-
-
-def _of_load(load: Json) -> Iterator[tuple[str, str]]:
+        return
     if load["is_full"]:
         yield "AutoMQWalNearlyFull", "has a full WAL, which blocks its producers"
     elif load["is_slowing"]:

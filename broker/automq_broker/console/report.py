@@ -37,6 +37,7 @@ class Reporter:
     connections: Callable[[], int]
     troubles: Callable[[], dict[str, str | None]]
     utilisation: UtilisationMeter
+    console_url: str | None
 
     async def report(self, request: DescribeActivityRequest) -> Json | None:
         """Return the report on the requested subject, or None if this broker cannot provide it."""
@@ -52,6 +53,8 @@ class Reporter:
                     "changes": [each._asdict() for each in self.statuses.changes],
                     "decisions": [each._asdict() for each in self.decisions.newest_first()],
                 }
+            case "console":
+                return {"url": self.console_url}
             case "dry-run" if self.balancer is not None:
                 return await self._dry_run(self.balancer)
             case _:
@@ -71,6 +74,7 @@ class Reporter:
             "saturated": self.utilisation.saturated,
             "failover": self.failover.current(),
             "history": self.rates.since(since_s),
+            "leaders": self.rates.leaders_since(since_s),
         }
 
     def _sizes(self, topic: str) -> Steps[Json]:

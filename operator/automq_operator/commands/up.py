@@ -399,6 +399,8 @@ def _addresses(layout: Layout) -> list[str]:
     """Return the lines that tell the user where to connect."""
     first = layout.ports[1]
     lines = [f"Console http://127.0.0.1:{first.admin}   Kafka {layout.bootstrap}"]
+    if others := [f"http://127.0.0.1:{each.admin}" for node_id, each in sorted(layout.ports.items()) if node_id != 1]:
+        lines.append(f"If broker 1 is down, the console is also at {' and '.join(others[:2])}")
     if layout.has_schema_registry:
         lines.append(f"Schema registry {','.join(layout.registry_urls)}")
     if first.kafka != DEFAULT_PORT:

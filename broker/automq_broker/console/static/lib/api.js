@@ -3,10 +3,17 @@
 const SESSION = `automq.session:${location.pathname}`;
 const TIMEOUT_MS = 30_000;
 export const SESSION_CHANGED = "automq:session";
+const OTHERS_SHOWN = 3;
+/** The brokers' consoles as of the last session call: `own` is a URL, and `others` has one for each node id. */
+let consoles = null;
 
 export async function call(name, request = {}, signal = undefined) {
   const response = await post(name, request, signal);
-  if (response.ok) return response.json();
+  if (response.ok) {
+    const answer = await response.json();
+    if (name === "session") consoles = answer.visitor?.consoles;
+    return answer;
+  }
   if (response.status === 401 && name !== "login") keepSession("");
   if (response.status === 413) throw new Error("the request exceeds the console's limit of 64 KiB");
   const problem = await response.json().catch(() => ({}));
@@ -22,8 +29,21 @@ async function post(name, request, signal) {
       signal: AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), signal].filter(Boolean)),
     });
   } catch (cause) {
-    throw new Error(`cannot connect to the console server at ${location.host}`, { cause });
+    const error = new Error(`cannot connect to the console server at ${location.host}`, { cause });
+    throw Object.assign(error, alternatives());
   }
+}
+
+/**
+ * Returns where the visitor can go while this broker is down. A browser that does not use this broker's own address
+ * comes through a port-forward or a proxy, and cannot reach the other brokers' addresses either.
+ */
+function alternatives() {
+  const others = Object.entries(consoles?.others ?? {});
+  if (!others.length) return {};
+  const hostOf = (url) => new URL(url).host.replace(/^localhost\b/, "127.0.0.1");
+  if (hostOf(consoles.own) === hostOf(location.href)) return { otherConsoles: others.slice(0, OTHERS_SHOWN) };
+  return { advice: "Every broker serves this console. If you use a port-forward, start it again to reach another one." };
 }
 
 export async function signIn(credentials) {

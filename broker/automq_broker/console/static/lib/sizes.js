@@ -8,13 +8,13 @@ const FIRST_INTERVAL_MS = 500;
 
 /**
  * Returns a Map by topic name, or by partition number as a string, and null until the first load has finished.
- * The Map is empty if the load fails or the user may not describe the cluster.
+ * A row's `lacking` has the brokers whose share is missing. The Map is empty if the load fails or the user may not describe the cluster.
  */
 export function useSizes(topic = "") {
   const isAllowed = !useVisitor().why_no_cluster;
   async function sample(signal, previous) {
-    const { reports, partitions } = await call("cluster", { view: "sizes", topic }, signal);
-    return { partitions, ...added(reports, previous) };
+    const { reports, partitions, lacking = [] } = await call("cluster", { view: "sizes", topic }, signal);
+    return { partitions, ...added(reports, lacking, previous) };
   }
   async function load(signal, previous) {
     if (previous) return sample(signal, previous);
@@ -26,7 +26,7 @@ export function useSizes(topic = "") {
   return data?.totals ?? (error || !isAllowed ? new Map() : null);
 }
 
-function added(reports, previous) {
+function added(reports, lacking, previous) {
   const [now, counters, totals] = [performance.now(), new Map(), new Map()];
   const perSecond = (bytes) => (Math.max(0, bytes) * 1000) / (now - previous?.now);
   for (const [broker, report] of Object.entries(reports)) {
@@ -38,5 +38,9 @@ function added(reports, previous) {
       totals.set(name, row);
     }
   }
+  for (const [name, ids] of lacking) totals.set(name, { ...totals.get(name), lacking: ids });
   return { now, counters, totals };
 }
+
+/** Returns the brokers whose share any of these rows lacks. */
+export const lackingIn = (rows) => [...new Set(rows.flatMap((row) => row?.lacking ?? []))];

@@ -3,9 +3,9 @@ import { call } from "../lib/api.js";
 import { clock, dateTime, plural, seconds, sentence } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { html, useState } from "../lib/ui.js";
-import { Badge, Card, Empty, Heading, Loaded } from "../parts/blocks.js";
+import { Badge, Card, Empty, Heading, Incomplete, Loaded } from "../parts/blocks.js";
 import { Dialog } from "../parts/forms.js";
-import { Table, text } from "../parts/table.js";
+import { number, Table, text } from "../parts/table.js";
 import { DryRun } from "./dry-run.js";
 
 const EPISODES_SHOWN = 6;
@@ -13,7 +13,7 @@ const EPISODES_SHOWN = 6;
 const REBALANCE_GAP_MS = 1000;
 const STAGES = {
   FENCED: ["Fenced", "The broker is out of service until its next heartbeat."],
-  RESCUING: ["Takeover started", "The broker is locked out, and an adopter uploads its WAL."],
+  RESCUING: ["Takeover started", "The broker is locked out, and an adopter or another broker uploads its WAL."],
   STOPPED: ["Partitions released", "Other brokers can open them from the bucket."],
   RECOVERING: ["Starting", "The broker registers and reads its WAL."],
   ACTIVE: ["Serving", "The broker accepts partitions and clients."],
@@ -43,6 +43,14 @@ const MOVES = [
   text("To", (row) => `Broker ${row.target}`),
   text("Waiting for", (row) => sentence(row.reason)),
 ];
+const FAILOVERS = [
+  text("Time", (row) => row.began_ms, dateTime, "nowrap"),
+  text("Broker", (row) => `Broker ${row.node_id}`, undefined, "nowrap"),
+  text("Cause", (row) => sentence(row.cause)),
+  number("Partitions", (row) => row.partitions),
+  number("Duration", (row) => row.duration_ms, seconds),
+  text("Recovered by", (row) => sentence(row.recovered_by)),
+];
 
 export function Activity() {
   const poll = usePoll((signal) => call("cluster", { view: "decisions" }, signal));
@@ -50,20 +58,23 @@ export function Activity() {
     <${Loaded} poll=${poll} show=${body} />`;
 }
 
-function body({ changes, moves, decisions }) {
+function body({ changes, moves, decisions, failovers = [], lacking }) {
   const episodes = episodesOf(changes).slice(0, EPISODES_SHOWN);
   const scaling = decisions.filter(({ kind }) => kind === "scaling").slice(0, EPISODES_SHOWN);
-  return html`<${Card} title="Failovers, stops and starts">
-      ${episodes.length ? episodes.map(episode) : html`<${Empty}>No broker has stopped or joined since the cluster started.<//>`}
+  return html`<${Card} title="Last failovers" aside="Times and durations count from when the failure was detected.">
+      <${Table} label="Failovers" columns=${FAILOVERS} rows=${failovers} empty="No failover is recorded." />
+    <//>
+    <${Card} title="Failovers, stops and starts">
+      ${episodes.length ? episodes.map(episode) : html`<${Empty}>No broker has stopped or joined since the running brokers started.<//>`}
     <//>
     ${scaling.length > 0 &&
     html`<${Card} title="Scaling"><${Table} label="Scaling" columns=${[TIME, OUTCOME, REASON]} rows=${scaling} /><//>`}
     <${DryRun} />
     ${moves.length > 0 && html`<${Card} title="Moves in progress"><${Table} label="Moves" columns=${MOVES} rows=${moves} /><//>`}
-    <${ActivityLog} decisions=${decisions} />`;
+    <${ActivityLog} decisions=${decisions} lacking=${lacking} />`;
 }
 
-function ActivityLog({ decisions }) {
+function ActivityLog({ decisions, lacking }) {
   const [opened, setOpened] = useState(null);
   // A rebalance is searched by the text of all its steps, but shows only a summary.
   const withSteps = (column, summarize) => ({
@@ -84,7 +95,7 @@ function ActivityLog({ decisions }) {
     { ...withSteps(OUTCOME, rebalanceOutcome), show: opener },
     withSteps(REASON, rebalanceReason),
   ];
-  return html`<${Card} title="Activity log">
+  return html`<${Card} title="Activity log" aside=${html`<${Incomplete} lacking=${lacking} />`}>
       <${Table} label="Activity" columns=${columns} rows=${withRebalances(decisions)} empty="No activity yet." searchable />
     <//>
     ${opened &&

@@ -31,7 +31,8 @@ function Load({ id }) {
   function show({ cluster, brokers, points }) {
     const broker = brokers.find(({ node_id }) => node_id === id);
     if (!broker) return null;
-    const own = new Map([...points].filter(([, rates]) => rates[id]).map(([time, rates]) => [time, [rates[id]]]));
+    const ownPoint = ([time, { rates }]) => [time, { rates: rates[id] ? { [id]: rates[id] } : {}, leaders: [id] }];
+    const own = new Map([...points].filter(([, { rates, leaders }]) => rates[id] || leaders.includes(id)).map(ownPoint));
     return html`<div class="beside">
       ${brokerCard(broker, id === cluster.controller.node_id, html`<h2>${broker.rack ? `Zone ${broker.rack}` : "Load"}</h2>`)}
       <${Throughput} points=${own} />

@@ -5,7 +5,7 @@ import { usePoll } from "../lib/poll.js";
 import { link } from "../lib/route.js";
 import { html, useVisitor } from "../lib/ui.js";
 import { Badge, Bar, Card, Heading, Loaded, Note } from "../parts/blocks.js";
-import { Table, text } from "../parts/table.js";
+import { number, Table, text } from "../parts/table.js";
 
 const TONES = { ACTIVE: "good", RECOVERING: "warn", FENCED: "bad", RESCUING: "bad" };
 const STATUSES = { RECOVERING: "Starting", RESCUING: "Failing over" };
@@ -13,6 +13,7 @@ const RESOURCES = { processing: "Processing", wal: "WAL throughput" };
 const GAUGES_HELP =
   "CPU is the share of one core. Processing also counts the time that requests wait. Add brokers if it stays above 70%.";
 const HIGH_SHARE = 0.75;
+const NO_HISTORY_S = Number.MAX_SAFE_INTEGER;
 
 export const brokerLink = (id) => html`<a href=${link("broker", { name: id })}>Broker ${id}</a>`;
 
@@ -27,10 +28,17 @@ export function Zones({ brokers, controller }) {
     <p class="muted">${GAUGES_HELP}</p>`;
 }
 
+function statusOf({ status, is_lost, load }) {
+  if (is_lost) return ["Dead", "bad"];
+  if (status === "ACTIVE" && !load) return ["Not responding", "bad"];
+  return [STATUSES[status] ?? sentence(status.toLowerCase()), TONES[status]];
+}
+
+const statusBadge = ([label, tone]) => html`<${Badge} tone=${tone}>${label}<//>`;
+
 export function brokerCard(broker, isController, heading) {
-  const { node_id, status, is_cordoned, is_failover_ready, partitions_open, durability, load } = broker;
+  const { node_id, is_cordoned, is_failover_ready, partitions_open, durability, load } = broker;
   const [, bytesIn, bytesOut, cores] = load?.history.at(-1) ?? [];
-  const isUnresponsive = status === "ACTIVE" && !load;
   const facts = {
     Partitions: count(partitions_open),
     Produce: rate(bytesIn),
@@ -44,7 +52,7 @@ export function brokerCard(broker, isController, heading) {
         ${isController && html`<${Badge} tone="accent">Controller<//>`}
         ${durability === "regional" && html`<${Badge}>Regional<//>`}
         ${is_cordoned && html`<${Badge} tone="warn">Draining<//>`}
-        <${Badge} tone=${isUnresponsive ? "bad" : TONES[status]}>${isUnresponsive ? "Not responding" : (STATUSES[status] ?? sentence(status.toLowerCase()))}<//>
+        ${statusBadge(statusOf(broker))}
       </div>
     </header>
     <div class="gauges">
@@ -71,19 +79,33 @@ const gauge = (label, share) =>
     <b>${percent(share)}</b>`;
 
 export function Brokers() {
-  const { why_no_kafka } = useVisitor();
-  return html`<${Heading} title="Brokers" about="The active brokers. Select one to see its load and configs." />
-    ${why_no_kafka ? html`<${Note} text=${why_no_kafka} />` : html`<${BrokerList} />`}`;
+  const { why_no_kafka, why_no_cluster } = useVisitor();
+  return html`<${Heading} title="Brokers" about="Select a broker to see its load and configs." />
+    ${why_no_kafka && why_no_cluster ? html`<${Note} text=${why_no_kafka} />` : html`<${BrokerList} />`}`;
 }
 
+/** Without the cluster's views, the list is that of Kafka's Metadata response, which has only the active brokers. */
 export function BrokerList() {
-  const poll = usePoll((signal) => call("brokers", {}, signal));
+  const isPartial = Boolean(useVisitor().why_no_cluster);
+  const poll = usePoll((signal) =>
+    isPartial ? call("brokers", {}, signal) : call("cluster", { view: "overview", since_s: NO_HISTORY_S }, signal),
+  );
+  const status = (row) => (isPartial ? ["Active", "good"] : statusOf(row));
   const columns = [
     text("Broker", (row) => row.node_id, brokerLink),
-    text("Address", (row) => row.address),
+    text("Address", (row) => row.address ?? "–"),
     text("Zone", (row) => row.rack || "–"),
+    text(
+      "Status",
+      (row) => status(row)[0],
+      (_, row) => statusBadge(status(row)),
+    ),
+    ...(isPartial ? [] : [number("Partitions", (row) => row.partitions_open)]),
   ];
   const show = ({ brokers }) =>
-    html`<${Card}><${Table} label="Brokers" columns=${columns} rows=${brokers} sorted /><//>`;
+    html`<${Card}>
+      <${Table} label="Brokers" columns=${columns} rows=${brokers} sorted />
+      ${isPartial && html`<p class="muted">Brokers that are down are not listed.</p>`}
+    <//>`;
   return html`<${Loaded} poll=${poll} show=${show} />`;
 }

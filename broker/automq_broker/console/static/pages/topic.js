@@ -3,9 +3,9 @@ import { call } from "../lib/api.js";
 import { bytes, plural, rate, sum } from "../lib/format.js";
 import { paceFor, usePoll } from "../lib/poll.js";
 import { link } from "../lib/route.js";
-import { useSizes } from "../lib/sizes.js";
+import { lackingIn, useSizes } from "../lib/sizes.js";
 import { html, useState, useVisitor } from "../lib/ui.js";
-import { Badge, Card, Empty, Heading, Loaded, Tabs } from "../parts/blocks.js";
+import { Badge, Card, Empty, Heading, Incomplete, Loaded, Tabs } from "../parts/blocks.js";
 import { Action } from "../parts/forms.js";
 import { number, Table, text } from "../parts/table.js";
 import { brokerLink } from "./brokers.js";
@@ -57,16 +57,19 @@ export function Topic({ name, tab: requested }) {
 
 function summary(partitions, sizes) {
   const total = (field) => sum(sizes, (row) => row[field]);
-  const figures = sizes.length
+  const figures = sizes.some((row) => row.size != null)
     ? [bytes(total("size")), `produce ${rate(total("in"))}`, `fetch ${rate(total("out"))}`]
     : [];
-  return [plural(partitions.length, "partition"), ...figures].join(" · ");
+  const text = [plural(partitions.length, "partition"), ...figures].join(" · ");
+  return html`${text}<${Incomplete} lacking=${lackingIn(sizes)} />`;
 }
 
 function Partitions({ rows, sizes }) {
   const { why_no_cluster } = useVisitor();
   if (!sizes) return html`<${Empty}>Loading…<//>`;
-  const leader = (id) => (id === null ? html`<${Badge} tone="bad">None<//>` : brokerLink(id));
+  const leader = (id, row) =>
+    html`${id === null ? html`<${Badge} tone="bad">None<//>` : brokerLink(id)}
+      <${Incomplete} lacking=${sizes.get(String(row.partition))?.lacking} />`;
   const columns = [
     text("Partition", (row) => row.partition),
     text("Leader", (row) => row.leader, leader, "nowrap"),

@@ -1,11 +1,11 @@
 // The list of topics that the user may see.
 import { call } from "../lib/api.js";
-import { bytes, plural, rate, sum } from "../lib/format.js";
+import { bytes, count, plural, rate, sum } from "../lib/format.js";
 import { paceFor, usePoll } from "../lib/poll.js";
 import { link, useHistoryState } from "../lib/route.js";
-import { useSizes } from "../lib/sizes.js";
+import { lackingIn, useSizes } from "../lib/sizes.js";
 import { html, useVisitor } from "../lib/ui.js";
-import { Bar, Card, Heading, Loaded } from "../parts/blocks.js";
+import { Bar, brokersNamed, Card, Heading, Incomplete, Loaded, Note } from "../parts/blocks.js";
 import { Action } from "../parts/forms.js";
 import { number, Table, text } from "../parts/table.js";
 import { CreateTopic } from "./topic-actions.js";
@@ -13,15 +13,22 @@ import { CreateTopic } from "./topic-actions.js";
 const partitionsOf = (topics) => sum(topics, (topic) => topic.partitions);
 export const topicLink = (name) => html`<a href=${link("topic", { name })}>${name}</a>`;
 
+/** Returns a column of one field of `sizes`. A figure that lacks a broker's share is shown as a minimum. */
+function sizeColumn(sizes, keyOf, title, field, format) {
+  const isMinimum = (value, row) => value != null && sizes.get(keyOf(row)).lacking;
+  const show = (value, row) => html`${isMinimum(value, row) && "≥\u00a0"}${format(value)}`;
+  return number(title, (row) => sizes.get(keyOf(row))?.[field], show);
+}
+
 /** Returns the size and rate columns. `keyOf(row)` returns a row's key in `sizes`. */
 export function sizeColumns(sizes, keyOf) {
-  const of = (field) => (row) => sizes.get(keyOf(row))?.[field];
-  const largest = [...sizes.values()].reduce((most, { size }) => Math.max(most, size), 0);
+  const column = (...described) => sizeColumn(sizes, keyOf, ...described);
+  const largest = [...sizes.values()].reduce((most, { size }) => Math.max(most, size ?? 0), 0);
   return [
-    number("Size", of("size"), (size) => html`${bytes(size)}<${Bar} share=${size / largest} />`),
-    number("Produce", of("in"), rate),
-    number("Fetch", of("out"), rate),
-    number("Upload lag", of("waiting"), bytes),
+    column("Size", "size", (size) => html`${bytes(size)}<${Bar} share=${size / largest} />`),
+    column("Produce", "in", rate),
+    column("Fetch", "out", rate),
+    column("Upload lag", "waiting", bytes),
   ];
 }
 
@@ -33,10 +40,12 @@ export function Topics() {
   const sizes = useSizes();
   const [showsInternal, setShowsInternal] = useHistoryState("internal", false);
   const rows = poll.data?.topics.filter((topic) => showsInternal || !topic.is_internal);
-  const columns = [text("Topic", (row) => row.name, topicLink), number("Partitions", (row) => row.partitions)];
+  const named = (name) => html`${topicLink(name)}<${Incomplete} lacking=${sizes?.get(name)?.lacking} />`;
+  const lacking = lackingIn(rows?.map(({ name }) => sizes?.get(name)) ?? []);
+  const columns = [text("Topic", (row) => row.name, named), number("Partitions", (row) => row.partitions)];
   if (!useVisitor().why_no_cluster && sizes) {
     columns.push(
-      number("Records (approx.)", (row) => sizes.get(row.name)?.offsets),
+      sizeColumn(sizes, (row) => row.name, "Records (approx.)", "offsets", count),
       ...sizeColumns(sizes, (row) => row.name),
     );
   }
@@ -45,7 +54,8 @@ export function Topics() {
       onChange=${(event) => setShowsInternal(event.target.checked)} />Internal topics
   </label>`;
   const show = () =>
-    html`<${Card}>
+    html`<${Note} text=${lacking.length > 0 && `The marked figures lack the partitions of ${brokersNamed(lacking)}.`} />
+    <${Card}>
       <${Table} label="Topics" columns=${columns} rows=${rows} tools=${internal} empty="No topics yet." searchable sorted />
     <//>`;
   return html`<${Heading} title="Topics" about=${rows && summary(rows, poll.data.topics)}>

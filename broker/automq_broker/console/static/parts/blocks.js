@@ -2,6 +2,8 @@
 import { sentence } from "../lib/format.js";
 import { html, useEffect, useState } from "../lib/ui.js";
 
+const BROKERS_NAMED = 5;
+
 export function Heading({ title, about, children }) {
   useEffect(() => {
     document.title = `${title} · AutoMQ`;
@@ -32,7 +34,24 @@ export const Bar = ({ share, tone = "" }) =>
 
 export const Empty = ({ children }) => html`<p class="empty">${children}</p>`;
 export const Note = ({ text }) => text && html`<p class="notice warn">${sentence(text)}</p>`;
-export const Failure = ({ error }) => error && html`<p class="notice bad" role="alert">${sentence(error.message)}</p>`;
+export const Failure = ({ error }) =>
+  error && html`<p class="notice bad" role="alert">${sentence(error.message)}${remedy(error)}</p>`;
+
+function remedy({ advice, otherConsoles }) {
+  if (!otherConsoles) return advice && `. ${advice}`;
+  const other = ([id, url], at) => html`${at > 0 && " or "}<a href=${url + location.hash}>broker ${id}</a>`;
+  return html`. Open the console of ${otherConsoles.map(other)}.`;
+}
+
+/** Marks a figure that lacks the share of these brokers. */
+export const Incomplete = ({ lacking }) =>
+  lacking?.length > 0 && html` <${Badge} tone="warn">Incomplete: lacks ${brokersNamed(lacking)}<//>`;
+
+export function brokersNamed(ids) {
+  const sorted = [...new Set(ids)].sort((a, b) => a - b);
+  const more = sorted.length > BROKERS_NAMED ? ` and ${sorted.length - BROKERS_NAMED} more` : "";
+  return `broker${sorted.length > 1 ? "s" : ""} ${sorted.slice(0, BROKERS_NAMED).join(", ")}${more}`;
+}
 
 /** Renders a poll's data with `show`. While the poll fails, the last data stays visible in grey. */
 export const Loaded = ({ poll: { data, error }, show }) =>

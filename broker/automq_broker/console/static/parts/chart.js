@@ -11,7 +11,7 @@ const colour =
   () =>
     getComputedStyle(document.documentElement).getPropertyValue(name) + alpha;
 
-/** `data` is [epoch seconds, ...one array for each of `names`]. */
+/** `data` is [epoch seconds, ...one array for each of `names`]. A null is a gap, which is shaded. */
 export function Chart({ label, names, data, format, axisFormat = format }) {
   const [box, plot] = [useRef(), useRef()];
   useEffect(() => {
@@ -46,6 +46,7 @@ function options(names, format, axisFormat) {
   return {
     width: 300,
     height: HEIGHT,
+    hooks: { drawClear: [shadeGaps] },
     cursor: { y: false, drag: { x: false } },
     scales: {
       x: {
@@ -67,6 +68,19 @@ function options(names, format, axisFormat) {
       },
     ],
   };
+}
+
+function shadeGaps(plot) {
+  const [times, values] = plot.data;
+  const left = (at) => Math.round(plot.valToPos(times[Math.min(Math.max(at, 0), times.length - 1)], "x", true));
+  plot.ctx.save();
+  plot.ctx.fillStyle = colour("--muted", "33")();
+  plot.ctx.beginPath();
+  values.forEach((value, at) => {
+    if (value === null) plot.ctx.rect(left(at - 1), plot.bbox.top, left(at + 1) - left(at - 1), plot.bbox.height);
+  });
+  plot.ctx.fill();
+  plot.ctx.restore();
 }
 
 export function Sparkline({ values }) {
