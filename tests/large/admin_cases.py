@@ -6,12 +6,14 @@ from functools import partial
 from uuid import uuid4
 
 from automq_broker.contract import admin, metrics, tables
+from automq_broker.contract.admin.impact import IMPACT
 from automq_broker.contract.admin.topic_policies import POLICIES_MAX
 from automq_broker.contract.durability import INTERNAL_CONFIG
 from automq_broker.contract.trash import RETENTION_CONFIG
 from automq_broker.metadata import commands
 from automq_broker.metadata.rows import ResourceType
 from automq_operator.broker_api import BrokerApi
+from large.admin_console_cases import Visitor
 from large.cases import covers
 from large.large_broker import GROUPS, LINES_MAX, TOKEN, TOPICS, until
 
@@ -142,7 +144,7 @@ def erasure(large):
     assert [each for each in large.call(admin.ERASE, erasure=key).problems if f"broker {_OTHER} " not in each] == []
 
 
-@covers("POST /v1/drain", "GET /v1/moves", "POST /v1/fence", "POST /v1/accept-wal-loss")
+@covers("POST /v1/drain", "GET /v1/moves", "POST /v1/fence", "GET /v1/impact", "POST /v1/accept-wal-loss")
 def loss_of_a_draining_brokers_wal(large):
     node, volume, streams = _start_other_broker(large)
     with large.measuring(lines_max=_FAILOVER_LINES_MAX):
@@ -152,6 +154,14 @@ def loss_of_a_draining_brokers_wal(large):
         large.call(admin.DRAIN, node_id=_OTHER, is_cancelled=True)
     with large.measuring(lines_max=_FAILOVER_LINES_MAX):
         large.call(admin.FENCE, **node)
+    visitor = Visitor(large)
+    with large.measuring():
+        impact = large.call(IMPACT)
+        assert any("other (" in "".join(each["details"]) for each in visitor.view("overview")["problems"])
+        assert dict(visitor.view("sizes")["lacking"])["other"] == [_OTHER]
+        assert len(visitor.view("sizes", topic="other")["lacking"]) == len(streams)
+    assert impact.offline_topics["other"].total == len(streams)
+    with large.measuring(lines_max=_FAILOVER_LINES_MAX):
         lost = large.call(admin.ACCEPT_WAL_LOSS, **node, **volume)
         _remove_other_broker(large)
     assert drained.moves == len(moves.moves) == lost.total == len(streams)

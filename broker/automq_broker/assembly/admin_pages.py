@@ -17,6 +17,7 @@ from automq_broker.admin.cost import ClusterCost
 from automq_broker.admin.cost_metrics import CostMetrics
 from automq_broker.admin.exposition import Metrics, Source, in_steps
 from automq_broker.admin.http import Request, Response, Routes, problem
+from automq_broker.admin.impact import ClusterImpact
 from automq_broker.admin.loop_lag import LoopLagMonitor
 from automq_broker.admin.pages import build_routes
 from automq_broker.admin.point_calls import PointCalls
@@ -264,6 +265,14 @@ class AdminPages:
         if not (self._running and self._server and self._bucket and self._groups and self.links and control):
             raise Bug("the console was started before the broker")
         utilisation = self._measure_utilisation(self._running.engine, self._server, supervisor)
+        self._api.impact = ClusterImpact(
+            node_id=self._running.engine.node_id,
+            metadata=control,
+            groups=self._groups,
+            clock=self.clock,
+            has_controller=lambda: control.controller is not None,
+            query_peer=others.request if others else None,
+        )
         self._console = BrokerConsole(
             settings=self._settings,
             token=self._token,
@@ -276,6 +285,7 @@ class AdminPages:
             bucket=self._bucket,
             groups=self._groups,
             links=self.links.views,
+            impact=self._api.impact,
             decisions=self.decisions,
             failover=self._api.failover,
             balancer=self._balancer,

@@ -13,6 +13,7 @@ from automq_broker.coordinators.log_reader import PartitionHandle
 from automq_broker.coordinators.machine import CoordinatorSpec
 from automq_broker.coordinators.runtime import CoordinatorRuntime, StartTask
 from automq_broker.coordinators.shard import Shard, ShardState
+from automq_broker.coordinators.waiting_groups import WaitingGroups
 from automq_broker.groups import record_codec as records
 from automq_broker.groups.classic.group import Group
 from automq_broker.groups.config import GroupConfig
@@ -111,6 +112,7 @@ class GroupCoordinators:
         self.make_id = make_id
         self.hold: Callable[[str, bool, Iterable[str]], None] | None = None
         """Set while a link covers groups; see `admit`."""
+        self.waiting = WaitingGroups(clock)
         self._clock = clock
         self._timeouts = RateLimitedLog(logger, "group member timed out")
         self._too_large = RateLimitedLog(logger, _TOO_LARGE)

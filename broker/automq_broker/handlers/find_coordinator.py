@@ -144,6 +144,8 @@ def _coordinator(key: str, kind: _KeyType, topic: TopicRow | None, context: "Req
     if topic is not None:
         index = kind.partition_of(key, context.services)
         leader = context.leader(kind.topic, topic.topic_id, index)
+        if leader is None and kind.topic == GROUPS_TOPIC:
+            context.services.groups.waiting.note(key, index)
     if leader is None or _has_stale_address(key, leader, context):
         return _none(key, ErrorCode.COORDINATOR_NOT_AVAILABLE)
     return Coordinator(key=key, node_id=leader.node_id, host=leader.host, port=leader.port)

@@ -128,6 +128,7 @@ PARTS: dict[str, list[Step]] = {
         *map(read, ("automq cost --ingest 100MB/s", "console cluster decisions")),
         *map(read_all, ("GET /metrics", "GET /status", "GET /v1/cluster", "GET /v1/brokers", "GET /v1/cost")),
         *map(read_all, ("GET /v1/partitions", "automq cluster status", "automq cluster brokers", "automq cost")),
+        read_all("GET /v1/impact"),
         *(read_all(f"console cluster {view}") for view in ("overview", "sizes", "dry-run", "cost")),
         read("console broker-configs", body={"node_id": 1}),
         change("console login", body={"token": TOKEN}),

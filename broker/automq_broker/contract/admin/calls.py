@@ -36,6 +36,7 @@ from automq_broker.contract.admin.deaths import (
 )
 from automq_broker.contract.admin.erasure import EraseRequest, Erasure
 from automq_broker.contract.admin.failover_readiness import FailoverReadinessNoted, FailoverReadinessRequest
+from automq_broker.contract.admin.impact import IMPACT
 from automq_broker.contract.admin.restore import ClusterHolds, ReleaseClusterHoldsRequest, ReleaseEffects
 from automq_broker.contract.admin.tables import Tables
 from automq_broker.contract.admin.topics import Topics, TopicsChanged, TopicsRequest
@@ -210,6 +211,7 @@ CALLS: Final = (
     TABLES,
     MOVES,
     RECOVERIES,
+    IMPACT,
     DECISIONS,
     COST,
     DRAIN,
