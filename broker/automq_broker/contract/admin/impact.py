@@ -66,7 +66,7 @@ class Impact(Answer):
     failovers: tuple[Failover, ...] = Field(description="The last 20, newest first.")
 
     def details(self) -> list[tuple[str, str]]:
-        """Return a label, and the text that continues it, for the offline topics, each kind of waiting group, and each unknown."""
+        """Return a label and the rest of its line for the offline topics, the waiting groups, and what is unknown."""
         topics = [f"{name} ({partitions.text})" for name, partitions in self.offline_topics.items()]
         groups = {
             "groups that read offline partitions": self.groups_reading,

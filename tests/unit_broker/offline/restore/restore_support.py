@@ -103,6 +103,7 @@ async def _fill(cluster: Cluster) -> dict[str, bytes]:
         SetConfigs(resource_type=ResourceType.BROKER, resource_name="", upserts={"log.retention.ms": "5"}),
         keyspaces.SCRAM_CREDENTIALS.command({"alice": "verifier"}),
         keyspaces.ERASED_UNTIL.command({1: 5}),
+        keyspaces.FAILOVERS.as_text().command({"1": "{}"}),
     ):
         await cluster.control.submit(command)
     state = cluster.control.state

@@ -66,6 +66,7 @@ def test_the_new_cluster_has_the_sources_topics_and_users_but_none_of_its_broker
     assert keyspaces.SCRAM_CREDENTIALS.read(new) == {"alice": "verifier"}
     assert new.configs(ResourceType.BROKER, "") == {"log.retention.ms": "5"}
     assert (len(new.nodes), new.is_cordoned(1), len(keyspaces.ERASED_UNTIL.read(new))) == (0, False, 0)
+    assert not keyspaces.FAILOVERS.read(new)
     assert set(restored.holds(new)) == {"retention", "links", "tables"}
     assert new.next_producer_id > result.origin.restored_ms * 1000
     assert min(each.epoch for each in new.streams.values()) > 100_000
