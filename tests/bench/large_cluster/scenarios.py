@@ -2,8 +2,6 @@
 
 import asyncio
 import ssl
-import subprocess
-import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
@@ -20,7 +18,7 @@ from large.large_broker import allow
 from bench.cluster import TOKEN
 from bench.comparison import figure_row
 from bench.lanes import Bench
-from bench.large_cluster import groups
+from bench.large_cluster import groups, on_call
 from bench.large_cluster.client import EARLIEST, LATEST, Requests, chunks
 from bench.large_cluster.connection import PASSWORD, USER, Request, connect, request
 from bench.large_cluster.probe import percentile
@@ -120,37 +118,6 @@ async def console(large: LargeCluster) -> None:
         assert len(visit.ask("groups")["groups"]) >= sum(map(len, large.client.groups.values()))
     async with large.measuring("the console lists the groups of one topic"):
         assert visit.ask("topic-groups", topic=large.client.topics[0])["groups"]
-
-
-async def lag(large: LargeCluster) -> None:
-    """List the groups with their lag and describe one, with the command and in the console."""
-    visit = Visit(large.brokers[0].admin_port).signed_in(user=USER, password=PASSWORD)
-    group = next(iter(large.client.groups.values()))[0]
-
-    def command(*words: str) -> None:
-        line = [
-            sys.executable,
-            "-m",
-            "automq_broker",
-            "group",
-            *words,
-            "--bootstrap-server",
-            large.brokers[0].bootstrap,
-        ]
-        assert not subprocess.run(line, capture_output=True, check=True).stderr
-
-    for title, action in {
-        "automq group list": partial(command, "list"),
-        "automq group describe": partial(command, "describe", group),
-        "the console's Groups page": partial(visit.ask, "groups"),
-        "the console's page of a group": partial(visit.ask, "group", group=group),
-    }.items():
-        action()  # imports the modules
-        async with large.measuring(title):
-            began = time.monotonic()
-            action()
-            took_s = time.monotonic() - began
-        large.report(f"duration: {title}", took_s, "s", Demand(must=2, is_least=False))
 
 
 async def users(large: LargeCluster) -> None:
@@ -320,9 +287,9 @@ def trash_retention_s(bench: Bench) -> float:
 SCENARIOS = {
     scenario.__name__: scenario
     for scenario in (
-        records, metadata, configs, list_offsets, group_offsets, exporter, metrics, console, lag, users, acls,
-        consumer, groups.regex_group, groups.mixed_group, groups.classic_group, logins, idle, tools, delete_topics,
-        trash,
+        records, metadata, configs, list_offsets, group_offsets, exporter, metrics, console, on_call.on_call, users, acls,
+        consumer, groups.regex_group, groups.mixed_group, groups.classic_group, logins, idle, tools, on_call.failure,
+        delete_topics, trash,
     )
 }  # fmt: skip
 """The scenarios in the order in which they run. The last two delete the client's topics."""

@@ -68,7 +68,18 @@ class LargeCluster:
     authority: Authority
     tls_port: int
     rows: list[Row] = field(default_factory=list)
+    sasl_ports: list[int]
     members_expired: int = 0
+    records_refused: int = 0
+    brokers_killed: int = 0
+
+    async def probe_only(self, count: int) -> None:
+        """Replace the probe with one for the first `count` brokers."""
+        self.probe.process.kill()
+        self.members_expired += self.probe.count("expired")
+        self.records_refused += self.probe.count("refused")
+        self.probe = Probe(self.bench.new_directory(), self.sasl_ports[:count])
+        await self.probe.acks_ms(0, 0)
 
     def report(self, figure: str, value: float, unit: str, demand: Demand | None, *notes: str) -> None:
         """Add a row."""
@@ -108,14 +119,20 @@ async def large_cluster_of(bench: Bench) -> AsyncIterator[LargeCluster]:
         client = Client(dict(enumerate(sasl_ports, 1)), logs_in=True)
         await client.grow_to(scaled(bench, 10_000))
         await client.create_groups(scaled(bench, 3000))
-        probe = Probe(cluster.directory, sasl_ports)
+        large = LargeCluster(
+            bench=bench,
+            brokers=brokers,
+            client=client,
+            probe=Probe(cluster.directory, sasl_ports),
+            authority=authority,
+            tls_port=tls_ports[0],
+            sasl_ports=sasl_ports,
+        )
         try:
-            await probe.acks_ms(0, 0)
-            yield LargeCluster(
-                bench=bench, brokers=brokers, client=client, probe=probe, authority=authority, tls_port=tls_ports[0]
-            )
+            await large.probe.acks_ms(0, 0)
+            yield large
         finally:
-            probe.process.kill()
+            large.probe.process.kill()
 
 
 async def _create_user_and_acls(port: int, count: int) -> None:

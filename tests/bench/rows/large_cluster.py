@@ -55,10 +55,10 @@ def _report_totals(large: LargeCluster) -> None:
     processes = [broker.process for broker in large.brokers]
     logs = "".join(process.log() for process in processes)
     large.report("scenarios that failed", sum(row.value is None for row in large.rows), "", _NONE)
-    large.report("brokers fenced", logs.count("fenced reason=silent"), "", _NONE)
+    large.report("brokers fenced", max(0, logs.count("fenced reason=silent") - large.brokers_killed), "", _NONE)
     large.report("controller leaderships lost", logs.count("controller leadership "), "", _NONE)
     large.report("group members expired", large.members_expired + large.probe.count("expired"), "", _NONE)
-    large.report("probe records refused", large.probe.count("refused"), "", _NONE)
+    large.report("probe records refused", large.records_refused + large.probe.count("refused"), "", _NONE)
     if peaks := [process.rss_peak_bytes() >> 20 for process in processes if process.is_running]:
         large.report("peak memory of a broker", max(peaks), "MiB", None, f"of each running broker: {peaks}")
 
