@@ -1,5 +1,8 @@
 """The commands that replace Kafka's tools: ACLs, quotas, configs, deleting records, moves and transactions."""
 
+import subprocess
+import sys
+
 import pytest
 from commands.world import Shell, automq, consume, produce, started
 from confluent_kafka import KafkaException, Producer
@@ -139,6 +142,35 @@ def test_deleted_records_come_back_with_the_printed_command(broker, run):
     run("topic configs log --set cleanup.policy=compact")
     assert "cleanup.policy must include delete" in run("topic delete-records log --all --yes", 1).err
     assert "accept-loss" in run("topic delete-records __consumer_offsets --all", 1).err
+
+
+def test_records_of_a_topic_that_took_the_name_during_the_question_stay(broker, run):
+    produce(broker, "renamed", ["old"])
+    line = [sys.executable, "-m", "automq_broker", "topic", "delete-records", "renamed", "--all"]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    with subprocess.Popen([*line, "--bootstrap-server", broker.bootstrap], **pipes) as asking:
+        assert asking.stdout.read(1)  # the plan
+        run("topic delete renamed --yes")
+        produce(broker, "renamed", ["new"])
+        assert "nothing was deleted" in asking.communicate("y\n")[0]
+    assert consume(broker, "renamed") == {0: "new"}
+
+
+def test_a_forced_marker_fences_a_producer_that_is_between_two_transactions(broker, run):
+    producer = open_transaction(broker, "idle-1", "idle", ["committed"])
+    producer.commit_transaction(60)
+    wait_until(lambda: run("transaction describe idle-1 --json").json["state"] == "CompleteCommit", 60, "its markers")
+    producer_id = run("transaction describe idle-1 --json").json["producer_id"]
+    run(f"transaction abort --topic idle --partition 0 --producer-id {producer_id} --force --yes")
+
+    def commit_another():
+        producer.begin_transaction()
+        producer.produce("idle", b"too late", partition=0)
+        producer.commit_transaction(60)
+
+    with pytest.raises(KafkaException, match="FENCED"):
+        commit_another()
+    assert run("consume idle --from-beginning --until-end").out == "committed\n"
 
 
 def test_a_move_needs_a_partition_and_a_running_broker(broker, run):

@@ -68,6 +68,29 @@ def test_a_missing_partition_stops_the_input_unless_keys_choose_as_in_java(shell
     assert placed == {key.encode(): (murmur2(key.encode()) & 0x7FFFFFFF) % 3 for key in keys}
 
 
+def test_a_copy_stops_at_a_line_that_the_target_would_not_keep(shell):
+    old = json.dumps({"key": "k", "value": "v", "timestamp": 1_600_000_000_000}) + "\n"
+    assert shell("topic", "create", "weekly", "--partitions", 3).code == 0
+    ended = shell("produce", "weekly", "--format", "json", text=old)
+    assert (ended.code, "line 1 is older than the retention.ms" in ended.err, stored(shell, "weekly")) == (1, True, [])
+    large = json.dumps({"value": "x" * 1_020_000}) + "\n"
+    assert shell("produce", "weekly", "--format", "json", "--allow-expired", text=old + large).code == 0
+    create(shell, "table")
+    ended = shell("produce", "table", "--format", "json", text=old + large)
+    assert "line 2 has no key" in ended.err
+    assert len(stored(shell, "table")) == 1
+
+
+def test_a_bad_line_does_not_hide_the_records_that_the_broker_refused_before_it(shell):
+    create(shell, "strict")
+    lines = [{"partition": 1}, {"partition": 0, "timestamp": 2**62}, {"timestamp": 0}]
+    text = "".join(json.dumps({"key": "k", "value": "v", **each}) + "\n" for each in lines)
+    ended = shell("produce", "strict", "--format", "json", text=text)
+    assert (ended.code, len(stored(shell, "strict"))) == (1, 1)
+    for part in ("line 3 has the timestamp 0", "1 record was not acknowledged", "The first is from line 2"):
+        assert part in ended.err
+
+
 @pytest.mark.parametrize(
     ("line", "reason"),
     [

@@ -35,6 +35,7 @@ class SecuredBroker(BrokerProcess):
             "super.users": "User:ANONYMOUS",
             "automq.admin.token.file": str(self.token_file),
             "automq.console.mode": "login",
+            "automq.metrics.by.user": "true",
             "offsets.topic.num.partitions": "1",
             "s3.wal.capacity": "134217728",
         }

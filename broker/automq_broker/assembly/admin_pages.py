@@ -34,7 +34,7 @@ from automq_broker.cluster_jobs.erasure import ClusterErasure
 from automq_broker.contract import admin, readiness
 from automq_broker.contract.http_hosts import is_loopback
 from automq_broker.contract.local import LINK_TOKEN_FILE
-from automq_broker.contract.metrics import Total
+from automq_broker.contract.metrics import Sample, Total
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.decision_log import DecisionLog
 from automq_broker.controller.balancing.recovery_times import RecoveryTimes
@@ -50,6 +50,7 @@ from automq_broker.engine.task_supervisor import Supervisor
 from automq_broker.handlers.context import Authorizer, ShareServices
 from automq_broker.handlers.listener_auth import SaslLogins
 from automq_broker.kernel.errors import Bug
+from automq_broker.kernel.steps import Steps
 from automq_broker.link.control.service import LinkControl
 from automq_broker.network.server import Server
 from automq_broker.settings import Settings
@@ -141,8 +142,13 @@ class AdminPages:
 
     def watch_usage(self, meter: UsageMeter, cost: CostMetrics) -> None:
         """Add usage, cost and the traffic between zones to /metrics."""
-        self._metrics.add_large_source(meter.named_samples)
-        self._metrics.add_large_source(lambda: in_steps(cost.samples()))
+        names_users = self._settings.node.has_user_metrics or not self._guards_names
+
+        def named() -> Steps[list[Sample]]:
+            samples = yield from in_steps([*(yield from meter.named_samples()), *cost.samples()])
+            return [each for each in samples if names_users or "user" not in each.metric.labels]
+
+        self._metrics.add_large_source(named)
         self._metrics.add_large_source(lambda: in_steps(list(meter.samples())))
 
     def watch_secrets(self, secrets: SecretFiles) -> None:
@@ -340,8 +346,12 @@ class AdminPages:
 
     def _may_see_names(self, request: Request) -> bool:
         """Whether a request may see the names of users, addresses and topics. With SASL or ACLs it needs the token."""
-        is_closed = self._settings.access.is_enforced or bool(self._settings.logins)
-        return not is_closed or self._token is None or self._token.admits(request.headers.get("authorization", ""))
+        token = self._token if self._guards_names else None
+        return token is None or token.admits(request.headers.get("authorization", ""))
+
+    @property
+    def _guards_names(self) -> bool:
+        return self._token is not None and (self._settings.access.is_enforced or bool(self._settings.logins))
 
 
 def _controller(control: MetadataNode) -> admin.Controller:

@@ -139,8 +139,7 @@ class Security(Part):
     """Namespaces, in addition to the operator's, from which the NetworkPolicy allows access to the admin port. Include that
     of Prometheus.
 
-    /metrics on that port shows the names of topics, groups and users without a token. If unset, the list is the cluster's
-    namespace.
+    /metrics on that port shows topic and group names without a token. If unset, the list is the cluster's namespace.
     """
 
     model_config = with_rules(

@@ -160,6 +160,8 @@ def test_status_names_clients_and_topics_only_with_the_admin_token(closed: Secur
     public, whole = closed.server.status(), json.loads(whole_status(closed))
     assert whole.keys() - public.keys() == {"balancer", "decisions", "connections"}
     assert public["state"] == "serving"
+    metrics = closed.server.metrics()
+    assert ("automq_prefix_bytes_total{" in metrics, 'user="' in metrics) == (True, False)
 
 
 @pytest.mark.parametrize("kind", ["SASL_SSL", "SSL"])

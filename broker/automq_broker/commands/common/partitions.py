@@ -28,6 +28,15 @@ def metadata_of(cluster: Cluster, admin: Any, topic: str) -> Any:
     return found
 
 
+def topic_id_of(cluster: Cluster, admin: Any, topic: str) -> str:
+    """Return the id of the topic that has this name now. Raises Refused if there is none."""
+    from confluent_kafka import TopicCollection  # noqa: PLC0415 - an optional extra
+
+    metadata_of(cluster, admin, topic)
+    with translating_errors(cluster):
+        return str(admin.describe_topics(TopicCollection([topic]))[topic].result(cluster.timeout_s()).topic_id)
+
+
 def offsets_at(cluster: Cluster, admin: Any, topic: str, partitions: Iterable[int], where: str | int) -> dict[int, int]:
     """Return each partition's offset at "earliest", "latest" or a timestamp in ms (the end offset if no record is that
     recent).
@@ -42,10 +51,12 @@ def offsets_at(cluster: Cluster, admin: Any, topic: str, partitions: Iterable[in
             spec = OffsetSpec.latest()
         case _:
             spec = OffsetSpec.for_timestamp(int(where))
-    wanted = {TopicPartition(topic, number): spec for number in partitions}
+    numbers = list(partitions)
+    wanted = {TopicPartition(topic, number): spec for number in numbers}
+    # ORDER: the ends come first. Otherwise a record that arrives between the two requests would count as older.
+    ends = {} if where in ("earliest", "latest") else offsets_at(cluster, admin, topic, numbers, "latest")
     found = with_retries(cluster, admin, lambda timeout_s: _listed(admin, wanted, timeout_s))
-    unknown = [number for number, offset in found.items() if offset < 0]
-    return {**found, **(offsets_at(cluster, admin, topic, unknown, "latest") if unknown else {})}
+    return found | {number: end for number, end in ends.items() if found[number] < 0}
 
 
 def _listed(admin: Any, wanted: dict[Any, Any], timeout_s: float) -> dict[int, int]:

@@ -36,6 +36,7 @@ Examples:
     help="json reads what `automq consume --format json` writes. The topic must exist.",
 )
 @click.option("--by-key", is_flag=True, help="Ignore the partitions in JSON lines.")
+@click.option("--allow-expired", is_flag=True, help="Also send JSON lines that are older than the topic's retention.")
 @click.option(
     "--key-separator", metavar="TEXT", help="Split each line into key and value at the first occurrence of this text."
 )
@@ -59,6 +60,7 @@ def command(
     path: Path | None,
     input_format: str,
     by_key: bool,
+    allow_expired: bool,
     key_separator: str | None,
     partition: int | None,
     headers: tuple[str, ...],
@@ -87,7 +89,11 @@ def command(
     if is_given("compression"):
         cluster = cluster.having(compression_type=compression)
     settings = (cluster, topic, partition, wanted, acks, compression)
-    sender = JsonSender(*settings, is_by_key=by_key) if input_format == "json" else Sender(*settings)
+    sender = (
+        JsonSender(*settings, is_by_key=by_key, allows_expired=allow_expired)
+        if input_format == "json"
+        else Sender(*settings)
+    )
     separator = None if key_separator is None else key_separator.encode()
     with sender.ctrl_c.handled():
         try:
@@ -100,8 +106,7 @@ def command(
             raise
     _summarize(sender, as_json=as_json)
     if sender.failed:
-        failed = "1 record was" if sender.failed == 1 else f"{sender.failed} records were"
-        raise Refused(f"{failed} not acknowledged: {sender.failure}")
+        raise Refused(sender.failure_text())
 
 
 def _send_lines(sender: Sender, path: Path | None, separator: bytes | None, topic: str) -> None:
@@ -116,6 +121,8 @@ def _send_lines(sender: Sender, path: Path | None, separator: bytes | None, topi
             sender.finish()
             raise
         sender.finish()
+        if refused is not None and sender.failed:
+            raise Refused(f"{refused}; before it, {sender.failure_text()}")
         if refused is not None:
             sent = "1 record before it is" if sender.records == 1 else f"{sender.records} records before it are"
             raise Refused(f"{refused}; {sent} in the topic") if sender.records else refused

@@ -18,6 +18,7 @@ from automq_broker.commands.common.kafka_client import (
 )
 from automq_broker.commands.common.output import counted, echo
 from automq_broker.commands.produce.json_records import BadLine, Record, record_of
+from automq_broker.commands.produce.target import Target, target_of
 from automq_broker.kernel.errors import Refused
 
 _ANY_PARTITION = -1
@@ -87,7 +88,7 @@ class Sender:
         admin = cluster.admin()
         with translating_errors(cluster):
             self.creation_notice = self._check_topic(topic, admin.list_topics(timeout=TIMEOUT_S).topics)
-            self._producer = producer(cluster.config(**more) | reports)
+            self._producer = producer(cluster.config(**more, **self._topic_settings(cluster, admin, topic)) | reports)
         if self.creation_notice is None:
             _warm_up(self._producer, topic)
         self._cluster = cluster
@@ -159,6 +160,16 @@ class Sender:
         if topic in existing:
             return None
         return f"topic {topic!r} did not exist, and was created with the broker's defaults{_similar(topic, existing)}"
+
+    def failure_text(self) -> str:
+        """Return how many records failed, and why."""
+        return (
+            f"{'1 record was' if self.failed == 1 else f'{self.failed} records were'} not acknowledged: {self.failure}"
+        )
+
+    def _topic_settings(self, cluster: Cluster, admin: Any, topic: str) -> dict[str, Any]:
+        """Return the producer's defaults that depend on the topic."""
+        return {}
 
     def _serve(self, serve: Callable[[float], int], timeout_s: float) -> int:
         """Call the producer's `poll` or `flush`, and record a fatal error, such as a denied producer id, as the failure."""
@@ -234,8 +245,12 @@ class JsonSender(Sender):
         compression: str,
         *,
         is_by_key: bool,
+        allows_expired: bool,
     ) -> None:
         self._partition_count = 0
+        self._target = Target()
+        self._allows_expired = allows_expired
+        self._first_failed_line: int | None = None
         super().__init__(cluster, topic, partition, {}, acks, compression)
         self._keeps_partitions = partition is None and not is_by_key
         self._headers = list(headers.items())
@@ -249,6 +264,24 @@ class JsonSender(Sender):
                 f"{_similar(topic, existing)}"
             )
         self._partition_count = len(existing[topic].partitions)
+
+    def failure_text(self) -> str:
+        """Also say where the topic begins to differ from the input."""
+        line = self._first_failed_line
+        where = "" if line is None else f". The first is from line {line}, and later lines may be in the topic"
+        return super().failure_text() + where
+
+    def _topic_settings(self, cluster: Cluster, admin: Any, topic: str) -> dict[str, Any]:
+        self._target = target_of(cluster, admin, topic)
+        if not self._target.is_known:
+            echo(f"You may not read the configs of {topic}, so check that its retention keeps these records.", err=True)
+        if self._target.replaces_timestamps:
+            echo(f"Topic {topic} replaces the records' timestamps, because it has LogAppendTime.", err=True)
+        return {"message_max_bytes": self._target.message_bytes_max}
+
+    def _line_not_delivered(self, number: int, error: Any, message: Any) -> None:
+        self._first_failed_line = min(number, self._first_failed_line or number)
+        self._not_delivered(error, message)
 
     def _queue(self, lines: Sequence[bytes], separator: bytes | None) -> int:
         """See `Sender._queue`. Blank lines are skipped."""
@@ -265,6 +298,7 @@ class JsonSender(Sender):
                             partition,
                             timestamp=timestamp or 0,
                             headers=headers + self._headers,
+                            on_delivery=partial(self._line_not_delivered, self._lines_done + 1),
                         )
                         self.records += 1
                         self.bytes += len(key or b"") + len(value or b"")
@@ -279,6 +313,13 @@ class JsonSender(Sender):
             record = record_of(line)
         except BadLine as bad:
             raise Refused(f"line {self._lines_done + 1} {bad}") from bad
+        if record.key is None and self._target.needs_keys:
+            raise Refused(f"line {self._lines_done + 1} has no key, which the compacted topic {self._topic} needs")
+        if 0 < (record.timestamp or 0) < self._target.expired_before_ms and not self._allows_expired:
+            raise Refused(
+                f"line {self._lines_done + 1} is older than the retention.ms of topic {self._topic}, so it would soon be "
+                "deleted: give the topic the retention and cleanup.policy of its source, or add --allow-expired"
+            )
         if record.partition is None or not self._keeps_partitions:
             return record, self._partition
         if record.partition >= self._partition_count:

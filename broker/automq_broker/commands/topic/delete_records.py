@@ -13,8 +13,8 @@ from automq_broker.commands.common.kafka_client import (
     library,
     translating_errors,
 )
-from automq_broker.commands.common.output import confirm, counted, echo, print_json, print_table
-from automq_broker.commands.common.partitions import offsets_at, partitions_of
+from automq_broker.commands.common.output import confirm, counted, echo, print_json, print_table, time_text
+from automq_broker.commands.common.partitions import offsets_at, partitions_of, topic_id_of
 from automq_broker.commands.common.times import TIME_HELP, past_ms
 from automq_broker.commands.topic.removed import deadline_text, removed_records
 from automq_broker.contract.terminal import shell_command
@@ -66,13 +66,18 @@ def command(
     if accept_loss:
         _accept_loss(cluster, admin, yes)
         return
+    topic_id = topic_id_of(cluster.with_deadline(), admin, name)
     plan = _plan(cluster.with_deadline(), admin, name, wanted, before_offset, "latest" if before is None else before)
     if not as_json:
         _print_plan(name, plan)
+        if plan and before is not None:
+            echo(f"Records from {time_text(before)} on stay.")
     errors = {}
     if plan and not dry_run:
         if not yes:
             confirm(f"Delete {_amount(plan)} of topic {name}? If the trash is on, `automq topic undelete` can undo it.")
+        if topic_id_of(cluster.with_deadline(), admin, name) != topic_id:
+            raise Refused(f"another topic has taken the name {name} meanwhile, so nothing was deleted")
         errors = _delete(cluster.with_deadline(), admin, name, {number: gone.stop for number, gone in plan.items()})
     done = {number: gone for number, gone in plan.items() if number not in errors}
     if as_json:

@@ -93,7 +93,9 @@ def find_hanging(cluster: Cluster, topic: str | None, is_all: bool, as_json: boo
 @click.option("--topic", metavar="NAME", help="The topic of a hanging transaction.")
 @click.option("--partition", type=click.IntRange(0, PARTITIONS_MAX), metavar="N", help="Its partition.")
 @click.option("--producer-id", type=click.IntRange(0, 2**63 - 1), metavar="N", help="Its producer id.")
-@click.option("--force", is_flag=True, help="Write the marker even if the partition shows no open transaction.")
+@click.option(
+    "--force", is_flag=True, help="Even if the partition shows no open transaction. This fences the producer."
+)
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @cluster_options
 def abort(
@@ -156,10 +158,18 @@ def _abort_hanging(cluster: Cluster, place: TopicPartition, producer_id: int, *,
         return found
 
     shown = hanging()
+    # SAFETY: a producer that is between two transactions looks the same, and the marker could end its next one.
+    fenced = shown.transactional_id if shown.producer.current_txn_start_offset < 0 else None
+    if fenced is not None:
+        echo(f"This fences the producer of {fenced!r}.", err=True)
     if not yes:
         confirm(f"Abort {what}? Its records there stay hidden, even if other partitions have committed it.")
-        if hanging().producer.current_txn_start_offset != shown.producer.current_txn_start_offset:
-            raise Refused(f"{what} has changed meanwhile, so nothing was aborted")
+    # Also with --yes, because one listing can miss a coordinator that moves.
+    now = hanging()
+    if (now.producer, now.transactional_id) != (shown.producer, shown.transactional_id):
+        raise Refused(f"{what} has changed meanwhile, so nothing was aborted")
+    if fenced is not None:
+        run_call(cluster.with_deadline(), calls.fence_idle, fenced)
     run_call(cluster.with_deadline(), calls.write_abort_marker, shown)
     echo(f"aborted {what}")
 

@@ -112,6 +112,18 @@ async def fence(client: Client, shown: Any) -> Any:
     return now
 
 
+async def fence_idle(client: Client, name: str) -> None:
+    """Raise the epoch of a transactional id, so that its producer can begin nothing at the old one.
+
+    Raises Refused if the id has an open transaction, which that would abort.
+    """
+    row = await described(client, name)
+    if row.transaction_state in OPEN_STATES:
+        raise Refused(f"{name!r} has an open transaction; stop its producer first")
+    request = InitProducerIdRequest(transactional_id=name, transaction_timeout_ms=row.transaction_timeout_ms)
+    checked(await client.send_request(request, await _coordinator(client, name)))
+
+
 def is_same(one: Any, other: Any) -> bool:
     """Whether two descriptions of a transactional id are about the same transaction. Its end may raise the epoch."""
     return bool(one.transaction_start_time_ms == other.transaction_start_time_ms)

@@ -116,6 +116,12 @@ class NodeSettings(Group):
             "authentication."
         ),
     )
+    has_user_metrics: bool = boolean(
+        "automq.metrics.by.user",
+        False,
+        meaning="Whether /metrics has the series by user, although the broker has an admin token and ACLs or SASL.",
+        why="Off by default, because /metrics needs no token.",
+    )
     cordoned_log_dirs: tuple[str, ...] = names(
         "cordoned.log.dirs",
         (),

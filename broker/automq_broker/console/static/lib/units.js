@@ -57,7 +57,10 @@ export function parseTyped(name, text) {
   const { example, units } = TYPED[suffix];
   const [, amount, unit = ""] = text.toLowerCase().match(/^\s*(\d+(?:\.\d+)?)\s*([a-z]+)\s*$/) ?? [];
   const value = Math.round(amount * (units[unit] ?? (unit.length > 3 ? units[unit.replace(/s$/, "")] : NaN)));
-  return Number.isSafeInteger(value) ? { value: String(value) } : { value: text, problem: `the value of ${name} must be ${example}` };
+  const mayBeMonths = /\d\s*M\s*$/.test(text);
+  return Number.isSafeInteger(value) && !mayBeMonths
+    ? { value: String(value) }
+    : { value: text, problem: `the value of ${name} must be ${example}` };
 }
 
 /** Like `parseTyped`, but returns the value or throws the problem. */
