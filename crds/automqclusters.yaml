@@ -1587,8 +1587,8 @@ spec:
                     type: array
                     maxItems: 50
                     description: Namespaces, in addition to the operator's, from which the NetworkPolicy allows access to
-                      the admin port. Include that of Prometheus. /metrics on that port shows the names of topics, groups
-                      and users without a token. If unset, the list is the cluster's namespace.
+                      the admin port. Include that of Prometheus. /metrics on that port shows topic and group names without
+                      a token. If unset, the list is the cluster's namespace.
                     items:
                       type: string
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -4901,8 +4901,8 @@ spec:
                     type: array
                     maxItems: 50
                     description: Namespaces, in addition to the operator's, from which the NetworkPolicy allows access to
-                      the admin port. Include that of Prometheus. /metrics on that port shows the names of topics, groups
-                      and users without a token. If unset, the list is the cluster's namespace.
+                      the admin port. Include that of Prometheus. /metrics on that port shows topic and group names without
+                      a token. If unset, the list is the cluster's namespace.
                     items:
                       type: string
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$

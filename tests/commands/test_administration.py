@@ -88,7 +88,7 @@ def test_an_acl_without_effect_can_be_removed(broker, run):
 
 
 def test_quotas_of_one_entity_leave_the_others_alone(run):
-    run("quota set --user shop producer_byte_rate=10485760 request_percentage=12.5")
+    run("quota set --user shop producer_byte_rate=10Mi,request_percentage=12.5")
     run("quota set --user shop --default client-id consumer_byte_rate=5")
     assert "must be greater than 0" in run("quota set --user shop producer_byte_rate=0", 1).err
     assert "producer_byte_rate" in run("quota set --user shop producer_rate=1", 2).err
@@ -132,6 +132,7 @@ def test_deleted_records_come_back_with_the_printed_command(broker, run):
     produce(broker, "log", ["d"], partition=1)
     assert "needs one --partition" in run("topic delete-records log --before-offset 2", 2).err
     assert "ends at offset 3" in run("topic delete-records log --partition 0 --before-offset 4", 1).err
+    assert "has no time zone" in run("topic delete-records log --before 2026-05-01T12:00:00", 2).err
     assert "no such records" in run("topic delete-records log --before 1h").out
     assert len(run("topic delete-records log --all --dry-run --json").json["partitions"]) == 2
     assert "up to 4 records in 2 partitions" in run("topic delete-records log --all", 1).err

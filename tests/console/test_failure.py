@@ -160,6 +160,8 @@ def check_the_chart_has_a_gap_for_the_lost_samples(page: Page, up: UpProcess, ki
     began = datetime.strptime(re.search(r"\d\d:\d\d:\d\d", page.locator(".gaps").inner_text())[0] + "Z", "%H:%M:%S%z")
     assert (killed_at - began).seconds < 3600, "the gap begins before the kill"
     expect(page.get_by_text("Incomplete")).to_have_count(0)
+    page.locator(".u-over").hover(position={"x": 2, "y": 50})  # the survivors' samples from before the kill
+    expect(page.locator(".u-legend")).to_contain_text(re.compile(r"at least \d"))
 
 
 def check_the_failover_is_still_listed(page: Page, up: UpProcess, capsys: pytest.CaptureFixture[str]) -> None:

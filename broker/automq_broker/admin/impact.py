@@ -63,13 +63,15 @@ class ClusterImpact:
         brokers = failed_brokers(self.metadata.state, silent, has_controller=self.has_controller())
         found = [each for each in reports.values() if each]
         first = [*sorted(offline.keys() - INTERNAL_TOPICS), *sorted(offline.keys() & INTERNAL_TOPICS)][:NAMES_MAX]
-        readers = _names([name for each in found for name in each["reading"]])
+        readers = sorted(tuple(row) for each in found for row in each["reading"])[:NAMES_MAX]
         return Impact(
             brokers=brokers,
             offline_partitions=sum(map(len, offline.values())),
             offline_topics={name: _names(offline[name]) for name in first},
             offline_topic_count=len(offline),
-            groups_reading=Names(names=readers.names, total=sum(each["reading_count"] for each in found)),
+            groups_reading=Names(
+                names=tuple(name for _, name in readers), total=sum(each["reading_count"] for each in found)
+            ),
             groups_without_coordinator=_names(set().union(*(each["without_coordinator"] for each in found))),
             unknown=tuple(_unknown(offline, reports)),
             runbook=_runbook(brokers) if offline else "",
@@ -108,12 +110,13 @@ class ClusterImpact:
             "is_complete": not is_loading,
         }
 
-    def _readers(self, offline: Offline) -> Steps[list[str]]:
+    def _readers(self, offline: Offline) -> Steps[list[tuple[bool, str]]]:
+        """Return whether each waiting group is without members, and its name. So those with members sort first."""
         found, since_ms = [], self.clock.now_ms() - _RECENT_COMMIT_MS
         for group_id in self.groups.group_ids():
             group = self.groups.find(group_id)
             if group is not None and (yield from _reads(group, offline, since_ms)):
-                found.append(group_id[:NAME_LENGTH_MAX])
+                found.append((not _subscription(group), group_id[:NAME_LENGTH_MAX]))
             yield _GROUP_COST
         return found
 

@@ -210,7 +210,10 @@ def _new_acls(selection: _Selection) -> list[Acl]:
         operations = selection.operations_on(kind)
         if not operations or not {*operations} <= {*OPERATIONS[kind], ALL}:
             valid = ", ".join(word for word, code in _OPERATIONS.items() if code in (*OPERATIONS[kind], ALL))
-            raise click.UsageError(f"--{kind.name.lower().replace('_', '-')} needs an --operation from {valid}")
+            raise click.UsageError(
+                f"--{kind.name.lower().replace('_', '-')} needs an --operation from {valid}, and takes no other. "
+                "For other operations, run the command again with their resources"
+            )
         for principal, operation in product(selection.principals, operations):
             acls.append(Acl(kind, name, pattern, principal, host, operation, selection.permission))
     return list(dict.fromkeys(acls))

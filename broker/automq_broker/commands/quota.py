@@ -9,6 +9,7 @@ from pydantic import ValidationError
 
 from automq_broker.commands.common.kafka_client import Cluster, cluster_options, pairs
 from automq_broker.commands.common.output import echo, print_json, print_table
+from automq_broker.commands.common.rates import bytes_per_s
 from automq_broker.commands.group.non_consumer_groups import run_call
 from automq_broker.console import users
 from automq_broker.console.values import Json
@@ -65,7 +66,7 @@ def list_quotas(cluster: Cluster, entity: _Entity, as_json: bool) -> None:
     _show([row for row in _stored(cluster) if entity.items() <= row["entity"].items()], as_json)
 
 
-@command.command("set", epilog="\b\nExamples:\n  automq quota set --default user producer_byte_rate=10485760")
+@command.command("set", epilog="\b\nExamples:\n  automq quota set --default user producer_byte_rate=10Mi")
 @click.argument("values", nargs=-1, required=True, metavar="QUOTA=VALUE...")
 @_entity_options
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
@@ -78,7 +79,9 @@ def set_quotas(cluster: Cluster, entity: _Entity, values: tuple[str, ...], as_js
     """
     if str(entity.get(USER)).startswith("User:"):
         raise click.UsageError("--user takes the name without User:")
-    quotas = {_NAMES(name): click.FLOAT(text) for name, text in pairs(values, "the quota").items()}
+    quotas = {
+        _NAMES(name): _value(name, text) for name, text in pairs(",".join(values).split(","), "the quota").items()
+    }
     _change(cluster, _required(entity), quotas)
     _show([{"entity": entity, "quotas": quotas}], as_json, "Set")
 
@@ -96,6 +99,10 @@ def remove(cluster: Cluster, entity: _Entity, names: tuple[str, ...], as_json: b
         raise Refused("no such quota is set; `automq quota list` shows all")
     _change(cluster, entity, dict.fromkeys(quotas))
     _show([{"entity": entity, "quotas": quotas}], as_json, "Removed")
+
+
+def _value(name: str, text: str) -> float:
+    return bytes_per_s(text) if name.endswith("_byte_rate") else float(click.FLOAT(text))
 
 
 def _required(entity: _Entity) -> _Entity:

@@ -59,6 +59,12 @@ async def details(client: Client, coordinator: Address, row: Any, committed: Pos
             notes.append(f"causes may be missing: {unknown} of the partitions with lag were not examined")
     elif not is_share:
         notes.append("the coordinator does not report the causes of lag")
+    if (
+        group is not None
+        and group.topics
+        and (former := {each.topic for each in states if each.lag.records} - {*group.topics})
+    ):
+        notes.append(f"the lag includes topics to which no member subscribes, such as {min(former)}")
     if uncommitted := sum(each.lag.problem is Problem.NO_COMMIT and not each.lag.is_empty for each in states):
         notes.append(
             f"the lag is unknown in {uncommitted} of {len(states)} partitions, which have records but no commit"

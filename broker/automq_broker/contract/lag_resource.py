@@ -59,6 +59,8 @@ class GroupFacts(NamedTuple):
     """The age of the rebalance in progress."""
     departures_s: list[float]
     """The ages of the last rebalances that a member has caused by leaving or timing out, oldest first."""
+    commit_interval_s: float
+    """The usual time between two commits in a partition, or 0 if that is unknown."""
     members: int
     """The number of `MemberFacts` rows that follow."""
 

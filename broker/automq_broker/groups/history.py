@@ -1,6 +1,7 @@
 """What a coordinator remembers of a group's last minutes, to explain its lag. None of it is stored."""
 
 from collections.abc import Callable, Collection, Mapping
+from statistics import median_low
 from typing import Final, NamedTuple
 
 from automq_broker.contract.lag_resource import Progress
@@ -13,6 +14,9 @@ _SNAPSHOTS: Final = 3
 _WINDOW_MS: Final = _SNAPSHOTS * _SNAPSHOT_EVERY_MS
 _DEPARTURES: Final = 20
 _SAME_REBALANCE_MS: Final = 500
+_PAUSES: Final = 5
+_TRUSTED_PER_PAUSE_MS: Final = 120_000
+"""A single long pause may have been an outage, so a long commit interval counts only once it has repeated."""
 
 
 class SeenMember(NamedTuple):
@@ -25,17 +29,27 @@ class SeenMember(NamedTuple):
 class GroupHistory:
     """A group's earlier offsets, its members' users, and the times at which members left."""
 
-    __slots__ = ("_snapshots", "departures_ms", "members")
+    __slots__ = ("_pauses_ms", "_snapshots", "departures_ms", "members")
 
     def __init__(self) -> None:
         self._snapshots: tuple[tuple[int, _Offsets], ...] = ()
         """The offsets just before some commits, oldest first. Each commit is within _SNAPSHOT_EVERY_MS after one."""
+        self._pauses_ms: tuple[int, ...] = ()
+        """For each of the last commits, the age of the offset that it replaced in its first partition."""
         self.departures_ms: tuple[int, ...] = ()
         self.members: dict[str, SeenMember] = {}
         """By member id. It may include former members, and has at most twice as many entries as the group has had."""
 
-    def before_commit(self, now_ms: int, snapshot: Callable[[], _Offsets]) -> None:
-        """Keep a copy of the offsets if one is due."""
+    @property
+    def commit_interval_s(self) -> float:
+        """The usual time between two commits in a partition, or 0 if that is unknown."""
+        pauses = self._pauses_ms
+        return min(median_low(pauses), _TRUSTED_PER_PAUSE_MS * len(pauses)) / 1000 if pauses else 0.0
+
+    def before_commit(self, now_ms: int, replaced: CommittedOffset | None, snapshot: Callable[[], _Offsets]) -> None:
+        """Note the age of one offset that the commit replaces, and keep a copy of all offsets if one is due."""
+        if replaced is not None:
+            self._pauses_ms = (*self._pauses_ms[1 - _PAUSES :], max(0, now_ms - replaced.commit_ms))
         if not self._snapshots or not 0 <= now_ms - self._snapshots[-1][0] < _SNAPSHOT_EVERY_MS:
             self._snapshots = (*self._snapshots, (now_ms, snapshot()))[-_SNAPSHOTS:]
 

@@ -1,12 +1,15 @@
 """Explains a group's lag from the brokers' facts (`contract.lag_resource`): its age, its trend and its causes.
 
-Every cause needs evidence of its own. Old records alone prove nothing, because producers choose the timestamps.
+Every cause needs evidence of its own. Old records alone prove nothing, because producers choose the timestamps. Nor does
+an offset that stands still for less than the group's commit interval, or while its member works through the backlog of
+another partition: clients process what they have fetched partition by partition (`_Pace`).
 
 A fetch does not name its group. The leader offers the connections with the member's user, host and client id, and
 `_readers_of` drops those that cannot be the member's. A cause is uncertain if the rest disagree. With a library's
 default client id it is also uncertain while the offsets stand still, because then the member may have no connection.
 """
 
+import math
 import re
 from collections import defaultdict
 from collections.abc import Container, Iterator, Sequence
@@ -20,8 +23,9 @@ from automq_broker.kernel.steps import Steps
 BEHIND_S: Final = 10.0
 """A smaller lag needs no explanation: consumers commit every 5 s by default."""
 STALLED_S: Final = 35.0
-"""A member has stopped if it does nothing for so long. Kafka Streams commits every 30 s by default."""
+"""A member has stopped if it does nothing for so long, unless it commits more rarely. Kafka Streams commits every 30 s."""
 _ADVANCING_S: Final = 15.0
+_INTERVALS_STALLED: Final = 1.5
 _DEPARTURES, _DEPARTURES_S, _LAST_DEPARTURE_S = 3, 300.0, 60.0
 _HOT_FACTOR: Final = 3
 _STEADY_SHARE: Final = 0.15
@@ -50,7 +54,7 @@ _TEXTS: Final = {
     Cause.NO_LEADER: ("No leader responds for {partitions}.", "Run `automq cluster status`."),
     Cause.NO_MEMBERS: (
         "The group has no members, and its offsets do not advance.",
-        "Start the application, or delete the group with `automq group delete`.",
+        "Start the application. A consumer that assigns its own partitions is not a member: check that it commits.",
     ),
     Cause.REBALANCES: (
         "The group keeps rebalancing, because members leave or time out.",
@@ -75,7 +79,7 @@ _TEXTS: Final = {
     ),
     Cause.NO_COMMIT: (
         "Records of {partitions} {may}have been fetched by {members}, but the offsets do not advance.",
-        "Check the consumer's log for a record that it cannot process, and that it commits its offsets.",
+        "Check the consumer's log for a record that it cannot process, and whether and how often it commits.",
     ),
     Cause.HOT_PARTITION: (
         "Far more records go to {partitions} than to the topic's other partitions.",
@@ -134,7 +138,26 @@ class PartitionState(NamedTuple):
     @property
     def still_s(self) -> float:
         """For how long the committed offset has not advanced."""
-        return self.progress.still_s if self.progress else STALLED_S if self.offset is None else 0.0
+        return self.progress.still_s if self.progress else math.inf if self.offset is None else 0.0
+
+
+class _Pace(NamedTuple):
+    """How a member advances in its partitions that are behind."""
+
+    still_s: float
+    """For how long none of their offsets has advanced."""
+    interval_s: float
+    """The group's commit interval."""
+
+    @property
+    def patience_s(self) -> float:
+        """The time without progress after which the member has stopped."""
+        return max(STALLED_S, _INTERVALS_STALLED * self.interval_s)
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the member has stopped."""
+        return self.still_s >= self.patience_s
 
 
 class _Finding(NamedTuple):
@@ -151,28 +174,34 @@ def explained(
     """Return the JSON fields of a group's lag in seconds, trend and causes. `group` is None if the broker has no facts."""
     found: dict[_Finding, list[PartitionState]] = defaultdict(list)
     rates: dict[str, dict[int, float | None]] = defaultdict(dict)
+    members_still_s: dict[str, float] = {}
     for state in states:
         rates[state.topic][state.partition] = state.log.rate if state.log else None
+        if state.member is not None and state.may_be_behind:
+            members_still_s[state.member.name] = min(state.still_s, members_still_s.get(state.member.name, math.inf))
         yield 1
     oldest_s, is_whole = 0.0, None
     for state in states:
         if state.lag.problem is Problem.NO_LEADER:
             found[_Finding(Cause.NO_LEADER)].append(state)
         elif group is not None and state.may_be_behind:
-            for finding in set(_findings(group, state, rates[state.topic], has_members)):
+            pace = _Pace(members_still_s[state.member.name] if state.member else state.still_s, group.commit_interval_s)
+            for finding in set(_findings(group, state, pace, rates[state.topic], has_members)):
                 found[finding].append(state)
         if not state.lag.is_empty:
             oldest_s, is_whole = max(oldest_s, state.age_s or 0), is_whole is not False and state.is_age_exact
         yield _PARTITION_COST
     return {
         **figure("lag_seconds", oldest_s, is_whole=bool(is_whole)),
-        "trend": _trend(states, oldest_s) if group is not None else None,
+        "trend": _trend(states, oldest_s, group.commit_interval_s) if group is not None else None,
         "causes": [_cause(each, found[each]) for cause in Cause for each in found if each.cause is cause],
     }
 
 
-def _trend(states: Sequence[PartitionState], oldest_s: float) -> str | None:
+def _trend(states: Sequence[PartitionState], oldest_s: float, interval_s: float) -> str | None:
     """Compare the rates of appends and commits. Return None unless both are known wherever there is lag."""
+    if interval_s > STALLED_S:  # the rates cover only a minute
+        return "steady" if oldest_s < _INTERVALS_STALLED * interval_s else None
     produced = consumed = 0.0
     lagging = [each for each in states if each.lag.records != 0 and not each.lag.is_empty]
     for state in lagging:
@@ -185,13 +214,13 @@ def _trend(states: Sequence[PartitionState], oldest_s: float) -> str | None:
 
 
 def _findings(
-    group: GroupFacts, state: PartitionState, rates: dict[int, float | None], has_members: bool
+    group: GroupFacts, state: PartitionState, pace: _Pace, rates: dict[int, float | None], has_members: bool
 ) -> Iterator[_Finding]:
     """Yield the causes of the lag in one partition. `rates` has the append rates of its topic's partitions."""
     departures = [each for each in group.departures_s if each <= _DEPARTURES_S]
     is_unstable = len(departures) >= _DEPARTURES and departures[-1] <= _LAST_DEPARTURE_S
-    if not has_members:
-        if state.offset is not None and state.still_s >= STALLED_S:
+    if not has_members and not is_unstable:
+        if state.offset is not None and pace.is_stalled:
             yield _Finding(Cause.NO_MEMBERS)
     elif (group.rebalancing_s or 0) >= STALLED_S:
         yield _Finding(Cause.LONG_REBALANCE)
@@ -199,13 +228,14 @@ def _findings(
         yield _Finding(Cause.REBALANCES)
     if state.member is None or state.member.facts is None or state.log is None:
         return
-    owned_s = min(state.member.facts.joined_s, state.log.watched_s, *group.departures_s[-1:])
-    is_settled = owned_s >= STALLED_S and group.rebalancing_s is None and not is_unstable
+    owned_s = min([state.member.facts.joined_s, *group.departures_s[-1:]])
+    is_watched = owned_s >= pace.patience_s and state.log.watched_s >= STALLED_S
+    is_settled = is_watched and group.rebalancing_s is None and not is_unstable
     readers = _readers_of(state, state.member, state.log)
-    if not readers and is_settled and state.still_s >= STALLED_S:
+    if not readers and is_settled and pace.is_stalled:
         yield _Finding(Cause.NO_FETCH)
-    causes = {_reader_cause(state, state.log, each, is_settled): each for each in readers}
-    is_among_them = state.still_s < _ADVANCING_S or not _DEFAULT_CLIENT_ID.fullmatch(state.member.client_id)
+    causes = {_reader_cause(state, state.log, each, pace, is_settled): each for each in readers}
+    is_among_them = pace.still_s < _ADVANCING_S or not _DEFAULT_CLIENT_ID.fullmatch(state.member.client_id)
     for cause, reader in causes.items():
         if cause in (None, Cause.SLOW_MEMBER) and _is_hot(state, rates, is_slow=cause is not None):
             yield _Finding(Cause.HOT_PARTITION)
@@ -223,18 +253,19 @@ def _readers_of(state: PartitionState, member: Member, log: LogFacts) -> list[Re
     return [each for each in readers if each.position >= state.offset or each.idle_s >= state.progress.commit_s]
 
 
-def _reader_cause(state: PartitionState, log: LogFacts, reader: Reader, is_settled: bool) -> Cause | None:
+def _reader_cause(state: PartitionState, log: LogFacts, reader: Reader, pace: _Pace, is_settled: bool) -> Cause | None:
     """Return what delays a connection. A member that has only just got its partition (`is_settled`) is not blamed."""
     if reader.is_read_committed and log.transaction_s is not None and reader.position >= log.stable_offset:
         return Cause.OPEN_TRANSACTION if log.transaction_s >= BEHIND_S else None
     has_more = reader.position < (state.end or 0)
     if reader.quota and has_more:
         return Cause.QUOTA
-    is_stalled = state.still_s >= STALLED_S
-    if is_settled and is_stalled and has_more and reader.idle_s >= STALLED_S:
+    if is_settled and pace.is_stalled and has_more and reader.idle_s >= STALLED_S:
         return Cause.NO_FETCH
     if is_settled and reader.held_s >= STALLED_S:
-        return Cause.NO_COMMIT if is_stalled else Cause.SLOW_MEMBER if state.still_s < _ADVANCING_S else None
+        # A record that was fetched after the last commit may only wait for the next one.
+        was_held = pace.still_s < _ADVANCING_S or reader.held_s >= STALLED_S + pace.still_s
+        return Cause.NO_COMMIT if pace.is_stalled else Cause.SLOW_MEMBER if was_held else None
     return Cause.BUCKET_READS if reader.waits_for_bucket else None
 
 

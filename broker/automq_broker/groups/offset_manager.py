@@ -62,13 +62,18 @@ def on_commit(context: EventContext, group: AnyGroup, request: CommitRequest, to
         context.reply(token, CommitAnswer(ErrorCode.NONE, too_large))
         return
     _report_if_restored(context, group, request)
-    group.offsets.history.before_commit(context.now.wall_ms, group.offsets.snapshot)
+    _note_commit(context, group, records[0])
     moves = context.former.before_commit(context, group, records, request.by)
 
     def stored(context: EventContext, fault: ErrorCode) -> None:
         context.reply(token, CommitAnswer(fault, too_large, () if fault else moves))
 
     write(context, group, records, stored)
+
+
+def _note_commit(context: EventContext, group: AnyGroup, first: OffsetRecord) -> None:
+    offsets = group.offsets
+    offsets.history.before_commit(context.now.wall_ms, offsets.get(first.topic, first.partition), offsets.snapshot)
 
 
 def _report_if_restored(
@@ -130,7 +135,7 @@ def on_transactional_commit(
         context.reply(token, CommitAnswer(fault, too_large))
 
     _report_if_restored(context, group, request)
-    group.offsets.history.before_commit(context.now.wall_ms, group.offsets.snapshot)
+    _note_commit(context, group, records[0])
     context.former.before_commit(context, group, records, None)
     context.append(group, records, stored, request.producer)
 

@@ -169,7 +169,8 @@ def _check_configs(
             if before is None or _size(value) < _size(_effective(state, before, config)):
                 rule = f"requires a {RETENTION_MS} of at least {policy.min_retention_ms}"
                 if config == RETENTION_BYTES:
-                    rule += f", and so allows no {config} below {_shown(_default_bytes(state, name))}"
+                    least = _default_bytes(state, name)
+                    rule += f", and so allows no {config} " + (f"below {least}" if int(least) >= 0 else "limit")
                 raise _refusal(policy, f"{rule}. {_outcome(name, after, config, value)}")
 
 

@@ -1,7 +1,12 @@
 """Finds ACLs that Kafka's protocol accepts although they match nothing. The console and `automq acl` refuse them."""
 
+import re
+from typing import Final
+
 from automq_broker.security.acls import ANYWHERE, EVERY, Kind, Pattern
 from automq_broker.security.addresses import address_range, peer_address
+
+_NOT_IN_TOPIC_NAMES: Final = re.compile(r"[^A-Za-z0-9._-]")
 
 
 def mistake_in(kind: int, name: str, pattern: int, host: str) -> str | None:
@@ -18,6 +23,6 @@ def mistake_in(kind: int, name: str, pattern: int, host: str) -> str | None:
         )
     if name.endswith(EVERY):
         return f"A * in a name is not a wildcard. Use the prefix {name.rstrip(EVERY)!r} instead of {name!r}."
-    if kind == Kind.TOPIC and EVERY in name:
-        return f"No topic has the name {name!r}, because a * in a name is not a wildcard. Use a prefix or a whole name."
+    if kind == Kind.TOPIC and (wrong := _NOT_IN_TOPIC_NAMES.search(name)):
+        return f"No topic has the name {name!r}, because it contains {wrong[0]!r}. Use one prefix or one whole name."
     return None

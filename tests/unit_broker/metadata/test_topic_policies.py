@@ -94,7 +94,7 @@ def test_no_change_takes_a_topic_further_below_the_minimum_retention(world):
 def test_a_size_limit_cannot_defeat_the_minimum_retention(world):
     require(world, "shop.", DAY)
     world.topic("shop.a")
-    with refused(r"allows no retention.bytes below -1 \(unlimited\). 'shop.a' would have 1000"):
+    with refused(r"allows no retention.bytes limit. 'shop.a' would have 1000"):
         configure(world, "shop.a", {"retention.bytes": "1000"})
     limit(world, "", retention_bytes=1000)
     configure(world, "shop.a", {"retention.bytes": "1000"})
@@ -292,7 +292,7 @@ def test_a_protected_topic_cannot_be_swapped_out(world):
 def test_a_protected_topic_is_deleted_only_after_its_config_changes(world, value):
     for name in ("a", "b"):
         world.topic(name, configs={PROTECTION_CONFIG: value})
-        with refused(f"--topic {name} --add-config {PROTECTION_CONFIG}=false", ErrorCode.TOPIC_DELETION_DISABLED):
+        with refused(f"topic configs {name} --set {PROTECTION_CONFIG}=false", ErrorCode.TOPIC_DELETION_DISABLED):
             delete(world, name)
     configure(world, "a", {PROTECTION_CONFIG: "false"})
     configure(world, "b", deletes=(PROTECTION_CONFIG,))

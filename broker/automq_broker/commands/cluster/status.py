@@ -56,7 +56,7 @@ def command(client: AdminClient, as_json: bool) -> None:
         echo(f"Problem     {url}: {problem}", err=as_json)
     for url in client.silent():
         echo(f"Silent      {url}: no response in time, so its health is unknown", err=as_json)
-    if problems or _is_degraded(cluster):
+    if problems or _is_degraded(cluster) or (impact and impact.offline_partitions):
         raise SystemExit(DEGRADED)
 
 

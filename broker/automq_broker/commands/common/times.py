@@ -14,14 +14,15 @@ _UNIT_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 
 
 def past_ms(text: str) -> int:
-    """Return the epoch milliseconds of an age, or of an ISO 8601 time, which is in UTC unless it says otherwise."""
+    """Return the epoch milliseconds of an age, or of an ISO 8601 time with a zone."""
     if match := _AGO.fullmatch(text.strip()):
         return max(0, round((time.time() - int(match[1]) * _UNIT_S[match[2]]) * 1000))
     try:
         moment = datetime.fromisoformat(text.strip())
     except ValueError:
         raise click.BadParameter(f"{text!r} is not a time {TIME_HELP}") from None
-    moment = moment.replace(tzinfo=moment.tzinfo or UTC)
+    if moment.tzinfo is None:  # a guess would delete or undo hours too much
+        raise click.BadParameter(f"{text!r} has no time zone; write {moment.isoformat()}Z for UTC, or add an offset")
     if moment > datetime.now(UTC):
-        raise click.BadParameter(f"{text!r} is in the future; a time without an offset is in UTC")
+        raise click.BadParameter(f"{text!r} is in the future")
     return max(0, round(moment.timestamp() * 1000))

@@ -18,6 +18,7 @@ _BASELINES = {
     "msk-tiered": "MSK Standard",
     "msk-express": "MSK Express",
 }
+_SHORT_WINDOW_S = 600
 _TITLES = {admin.CostCategory.ZONES: "between zones"}
 
 
@@ -78,6 +79,8 @@ def _show_totals(used: admin.Usage) -> None:
     if used.silent_brokers:
         silent = ", ".join(map(str, used.silent_brokers))
         echo(f"Incomplete: no response from broker {silent}. Its traffic, requests and disks are not included.")
+    if used.window_s < _SHORT_WINDOW_S:
+        echo("A broker has just started, so the rates and their costs are from a short sample.")
     kept = {"in the trash": used.trash_bytes, "for restore points": used.pinned_bytes}
     parts = ", ".join(f"{size_text(size)} {where}" for where, size in kept.items() if size)
     of_that = f" ({parts})" if parts else ""

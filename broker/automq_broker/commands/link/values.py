@@ -6,20 +6,15 @@ from typing import Final
 
 import click
 
+from automq_broker.commands.common.rates import bytes_per_s
 from automq_broker.contract.admin import STOP_SECONDS_MAX
 
-_RATE: Final = re.compile(r"([0-9]{1,12}(?:\.[0-9]+)?) ?(?:([kmg])(i?))?b?(?:/s)?", re.IGNORECASE)
 _DURATION: Final = re.compile(r"([0-9]{1,9}) ?(s|m|min|h)?")
 
 
 def rate(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int:
-    """Return the bytes per second of `100MB`, `64MiB/s` or a plain number. No value means 0, which is no limit."""
-    if text is None:
-        return 0
-    if (match := _RATE.fullmatch(text.strip())) is None:
-        raise click.BadParameter(f"{text!r} is not a rate such as 100MB or 64MiB")
-    number, prefix, binary = match.groups()
-    return round(float(number) * int((1024 if binary else 1000) ** " kmg".index((prefix or " ").lower())))
+    """Return bytes per second. No value means 0, which is no limit."""
+    return 0 if text is None else bytes_per_s(text)
 
 
 def seconds(_context: click.Context, _parameter: click.Parameter, text: str) -> int:

@@ -42,13 +42,15 @@ def record_of(line: bytes) -> Record:
     try:
         fields = _JSON.decode(line.decode())
     except json.JSONDecodeError as error:
-        raise BadLine(f"is not JSON: {error.msg} (column {error.colno})") from error
+        raise BadLine(
+            f"is not JSON: {error.msg} (column {error.colno}); write one object per line, as `jq -c` does"
+        ) from error
     except (ValueError, RecursionError) as error:
         raise BadLine(f"is not JSON: {error}") from error
     if not isinstance(fields, dict):
         raise BadLine('is not a JSON object, such as {"key": "a", "value": "b"}')
     if unknown := fields.keys() - _FIELDS:
-        raise BadLine(f"has the unknown field {min(unknown)!r}")
+        raise BadLine(f"has the unknown field {min(unknown)!r}; use key, value, headers, timestamp and partition")
     if "value" not in fields and "value_base64" not in fields:
         raise BadLine('has no value; a tombstone needs "value": null')
     if (timestamp := _integer(fields, "timestamp", -1, 2**63 - 1)) == 0:
@@ -78,7 +80,7 @@ def _data(fields: dict[str, Any], name: str) -> bytes | None:
 
 def _utf8(text: Any, what: str) -> bytes:
     if not isinstance(text, str):
-        raise BadLine(f"has a {what} that is not a string")
+        raise BadLine(f"has a {what} that is not a string; jq's `tojson` makes one of an object")
     try:
         return text.encode()
     except UnicodeEncodeError as error:

@@ -110,6 +110,7 @@ def _group(group_id: str, visible: _Visible, context: RequestContext) -> Steps[l
         topics=[each.name for each in topics if each],
         rebalancing_s=None if since_ms is None else (now_ms - since_ms) / 1000,
         departures_s=[(now_ms - each) / 1000 for each in history.departures_ms],
+        commit_interval_s=history.commit_interval_s,
         members=len(members),
     )
     return [facts, *members, *progress]

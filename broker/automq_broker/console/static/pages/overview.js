@@ -95,17 +95,18 @@ export function Throughput({ points }) {
   const lackingAt = (time) => points.get(time)?.leaders.filter((id) => !points.get(time).rates[id]);
   const isWhole = (time) => lackingAt(time)?.length === 0;
   const total = (field) =>
-    times.map((time) => (isWhole(time) ? sum(Object.values(points.get(time).rates), (rates) => rates[field]) : null));
+    times.map((time) => (points.has(time) ? sum(Object.values(points.get(time).rates), (rates) => rates[field]) : null));
   const gaps = times.filter((time) => !isWhole(time));
   const lacking = gaps.flatMap((time) => lackingAt(time) ?? []);
   const gapNote = () =>
     html`<p class="muted gaps">
-      The shaded gaps between ${clock(gaps[0] * 1000)} and ${clock(gaps.at(-1) * 1000)} lack the samples
+      The shaded parts between ${clock(gaps[0] * 1000)} and ${clock(gaps.at(-1) * 1000)} lack the samples
       of ${lacking.length ? brokersNamed(lacking) : "a broker that was down"}. A broker loses its samples when it restarts.
     </p>`;
   const spans = html`<${Choice} label="Time span" options=${Object.keys(SPANS_S)} value=${span} onChange=${setSpan} />`;
   return html`<${Card} title="Throughput" aside=${spans}>
-    <${Chart} label="Throughput" names=${["Produce", "Fetch"]} data=${[times, total(0), total(1)]} format=${rate} />
+    <${Chart} label="Throughput" names=${["Produce", "Fetch"]} data=${[times, total(0), total(1)]} format=${rate}
+      partial=${times.map((time) => !isWhole(time))} />
     ${gaps.length > 0 && gapNote()}
   <//>`;
 }

@@ -11,6 +11,7 @@ import { topicLink } from "./topics.js";
 
 const OTHER = "(other)";
 const REST = `“${OTHER}” has unlisted names, the trash, restore points and an idle cluster's fixed costs`;
+const SHORT_WINDOW_S = 600;
 const GROUPINGS = {
   Prefixes: {
     key: "prefix",
@@ -53,7 +54,7 @@ function report({ usage, bills: [{ per_month }], breakdown }, chosen) {
     ["Produce", rate(usage.bytes_in_per_s), mean],
     ["Fetch", rate(usage.bytes_out_per_s), mean],
     ["Stored", bytes(usage.stored_bytes), "In the bucket now"],
-    ["Monthly cost", dollars(per_month), note],
+    ["Monthly cost", dollars(per_month), note || (usage.window_s < SHORT_WINDOW_S && "From a short sample: a broker has just started")],
   ];
   const columns = [
     column,

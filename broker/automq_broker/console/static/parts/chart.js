@@ -11,11 +11,12 @@ const colour =
   () =>
     getComputedStyle(document.documentElement).getPropertyValue(name) + alpha;
 
-/** `data` is [epoch seconds, ...one array for each of `names`]. A null is a gap, which is shaded. */
-export function Chart({ label, names, data, format, axisFormat = format }) {
-  const [box, plot] = [useRef(), useRef()];
+/** `data` is [epoch seconds, ...one array for each of `names`]. The points for which `partial` is true are shaded. */
+export function Chart({ label, names, data, format, axisFormat = format, partial = [] }) {
+  const [box, plot, shaded] = [useRef(), useRef(), useRef()];
+  shaded.current = partial;
   useEffect(() => {
-    plot.current = new uPlot(options(names, format, axisFormat), data, box.current);
+    plot.current = new uPlot(options(names, format, axisFormat, shaded), data, box.current);
     const resizing = new ResizeObserver(([{ contentRect }]) =>
       plot.current.setSize({ width: contentRect.width, height: HEIGHT }),
     );
@@ -30,7 +31,7 @@ export function Chart({ label, names, data, format, axisFormat = format }) {
   return html`<div class="chart" ref=${box} role="img" aria-label="${label}. Now: ${latest}"></div>`;
 }
 
-function options(names, format, axisFormat) {
+function options(names, format, axisFormat, shaded) {
   const axis = { stroke: colour("--muted"), font: FONT, gap: 10, ticks: { show: false } };
   const time = (seconds) => clock(seconds * 1000);
   const hoveredOrLast = (show) => (plot, value, series, at) => show(at === null ? plot.data?.[series]?.at(-1) : value);
@@ -41,12 +42,13 @@ function options(names, format, axisFormat) {
     fill: colour(`--series-${at}`, "1f"),
     paths: uPlot.paths.spline(),
     points: { show: (plot) => plot.data[0].length < 3 },
-    value: hoveredOrLast(format),
+    value: (plot, value, series, at) =>
+      `${shaded.current.at(at ?? -1) ? "at least " : ""}${hoveredOrLast(format)(plot, value, series, at)}`,
   });
   return {
     width: 300,
     height: HEIGHT,
-    hooks: { drawClear: [shadeGaps] },
+    hooks: { drawClear: [(plot) => shade(plot, shaded.current)] },
     cursor: { y: false, drag: { x: false } },
     scales: {
       x: {
@@ -70,14 +72,14 @@ function options(names, format, axisFormat) {
   };
 }
 
-function shadeGaps(plot) {
-  const [times, values] = plot.data;
+function shade(plot, partial) {
+  const [times] = plot.data;
   const left = (at) => Math.round(plot.valToPos(times[Math.min(Math.max(at, 0), times.length - 1)], "x", true));
   plot.ctx.save();
   plot.ctx.fillStyle = colour("--muted", "33")();
   plot.ctx.beginPath();
-  values.forEach((value, at) => {
-    if (value === null) plot.ctx.rect(left(at - 1), plot.bbox.top, left(at + 1) - left(at - 1), plot.bbox.height);
+  partial.forEach((isPartial, at) => {
+    if (isPartial) plot.ctx.rect(left(at - 1), plot.bbox.top, left(at + 1) - left(at - 1), plot.bbox.height);
   });
   plot.ctx.fill();
   plot.ctx.restore();
