@@ -86,8 +86,8 @@ class LargeCluster:
         self.rows.append(printed(Row(figure=figure, unit=unit, ours=value, value=value, demand=demand, notes=[*notes])))
 
     def cpu_seconds(self) -> float:
-        """Return the CPU time of all brokers so far."""
-        return sum(broker.process.cpu_seconds() for broker in self.brokers)
+        """Return the CPU time of all running brokers so far."""
+        return sum(broker.process.cpu_seconds() for broker in self.brokers if broker.process.is_running)
 
     @asynccontextmanager
     async def measuring(self, title: str) -> AsyncIterator[list[str]]:

@@ -4,6 +4,7 @@ That is the lag of all groups, the causes of lag, and everything about share, Ka
 """
 
 import asyncio
+import gc
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
@@ -20,6 +21,8 @@ from automq_broker.wire.codes import ErrorCode
 Q = TypeVar("Q")
 Json = dict[str, Any]
 
+_YOUNG_OBJECTS = 500_000
+"""COST: responses about a large cluster have so many objects, which are not garbage."""
 _RETRY_PAUSE_S = 0.25
 _LAG_KEYS = ("lag", "lag_at_least")
 _SECONDS_KEYS = ("lag_seconds", "lag_seconds_at_least")
@@ -144,6 +147,8 @@ def run_call(
                             raise
                     await asyncio.sleep(_RETRY_PAUSE_S)
 
+    thresholds = gc.get_threshold()
+    gc.set_threshold(_YOUNG_OBJECTS)
     try:
         return asyncio.run(connected())
     except TimeoutError as error:
@@ -152,3 +157,5 @@ def run_call(
         raise Refused(f"{fault.message} ({ErrorCode(fault.code).name})") from fault
     except Retry as error:
         raise Refused(str(error)) from error
+    finally:
+        gc.set_threshold(*thresholds)

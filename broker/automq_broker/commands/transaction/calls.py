@@ -10,6 +10,8 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from enum import StrEnum
+from itertools import groupby
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 from uuid import uuid4
 
@@ -133,8 +135,8 @@ async def find_open(client: Client, topic: str | None) -> Search:
     """Return the open transactions of a topic, or of all topics that the user may see."""
     metadata = await (client.metadata(None) if topic is None else client.topic(topic))
     served = await leaders(metadata)
-    everywhere = (TopicPartition(each.name, row.partition_index) for each in metadata.topics for row in each.partitions)
-    unchecked = {place: "it has no leader" for place in everywhere if place not in served}
+    everywhere = ((each.name, row.partition_index) for each in metadata.topics for row in each.partitions)
+    unchecked = {TopicPartition(*place): "it has no leader" for place in everywhere if place not in served}
     before = _open(await _producers(client, served, unchecked))
     owners = await _owners(client, {producer_id for _, producer_id, _ in before})
     after = _open(await _producers(client, {place: served[place] for place, _, _ in before}, unchecked))
@@ -189,17 +191,22 @@ async def _producers(
     async def ask(address: Address, places: list[TopicPartition]) -> None:
         for start in range(0, len(places), _PARTITIONS_AT_ONCE):
             part = places[start : start + _PARTITIONS_AT_ONCE]
-            topics = [k61.TopicRequest(name=each.topic, partition_indexes=[each.partition]) for each in part]
+            topics = [
+                k61.TopicRequest(name=name, partition_indexes=[each.partition for each in own])
+                for name, own in groupby(part, attrgetter("topic"))
+            ]
             try:
                 response = await client.send_request(k61.DescribeProducersRequest(topics=topics), address)
             except Retry as error:
                 unchecked.update(dict.fromkeys(places[start:], str(error)))
                 return
             for name, row in [(topic.name, each) for topic in response.topics for each in topic.partitions]:
-                place = TopicPartition(name, row.partition_index)
                 if row.error_code:
-                    unchecked[place] = row.error_message or codes.message(row.error_code)
-                found.extend((place, each) for each in row.active_producers)
+                    unchecked[TopicPartition(name, row.partition_index)] = row.error_message or codes.message(
+                        row.error_code
+                    )
+                for each in row.active_producers:
+                    found.append((TopicPartition(name, row.partition_index), each))
 
     by_leader = defaultdict(list)
     for place, address in served.items():

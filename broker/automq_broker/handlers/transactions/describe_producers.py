@@ -33,21 +33,14 @@ async def handle(request: DescribeProducersRequest, context: RequestContext) -> 
     deadline = loop.time() + _TIMEOUT_S
     topics, slicer = [], TimeSlicer()
     for topic in request.topics:
-        rows = []
+        rows, refusal = [], _refusal(topic.name, context)
         await slicer.spend()
         for index in topic.partition_indexes:
             await slicer.spend(_PARTITION_COST)
             row = PartitionResponse(partition_index=index)
             rows.append(row)
-            try:
-                check_topic(Operation.READ, topic.name, context)
-                check_name(topic.name)
-            except ClientFault as fault:
-                row.error_code, row.error_message = fault.code, fault.message or None
-                continue
-            if context.services.metadata.state.topic(topic.name) is None:
-                row.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-                row.error_message = f"there is no topic {topic.name!r}"
+            if refusal is not None:
+                row.error_code, row.error_message = refusal.code, refusal.message or None
                 continue
             try:
                 partition = engine.partition(topic.name, index)
@@ -69,3 +62,15 @@ async def handle(request: DescribeProducersRequest, context: RequestContext) -> 
                 row.error_message = fault.message or None
         topics.append(TopicResponse(name=topic.name, partitions=rows))
     return DescribeProducersResponse(topics=topics)
+
+
+def _refusal(name: str, context: RequestContext) -> ClientFault | None:
+    """Return the error for all partitions of a topic, if there is one."""
+    try:
+        check_topic(Operation.READ, name, context)
+        check_name(name)
+    except ClientFault as fault:
+        return fault
+    if context.services.metadata.state.topic(name) is None:
+        return ClientFault(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"there is no topic {name!r}")
+    return None
