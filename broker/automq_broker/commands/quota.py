@@ -80,7 +80,8 @@ def set_quotas(cluster: Cluster, entity: _Entity, values: tuple[str, ...], as_js
     if str(entity.get(USER)).startswith("User:"):
         raise click.UsageError("--user takes the name without User:")
     quotas = {
-        _NAMES(name): _value(name, text) for name, text in pairs(",".join(values).split(","), "the quota").items()
+        _NAMES(name): _value(name, text)
+        for name, text in pairs(tuple(",".join(values).split(",")), "the quota").items()
     }
     _change(cluster, _required(entity), quotas)
     _show([{"entity": entity, "quotas": quotas}], as_json, "Set")
