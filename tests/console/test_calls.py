@@ -156,11 +156,12 @@ def test_sizes_rates_and_members_are_those_of_the_clients(lone: BrokerProcess, v
         described = visit.ask("group", group="new")
         assert described["members"][0]["assignment"] == [["loaded", [0]]]
         assert described["partitions"] == [
-            {"topic": "loaded", "partition": 0, "committed": None, "end": 20, "lag": None}
+            {"topic": "loaded", "partition": 0, "committed": None, "end": 20, "lag": None, "member": "rdkafka"}
+            | {"lag_seconds": None, "lag_seconds_at_least": None, "problem": "no_commit", "note": "no commit"}
         ]
         consumer.commit(offsets=[TopicPartition("loaded", 0, 25)], asynchronous=False)
         described = visit.ask("group", group="new")
-        assert (described["partitions"][0]["lag"], described["lag"]) == (-5, 0)
+        assert (described["partitions"][0]["problem"], described["lag"]) == ("beyond_end", None)
     size, _, bytes_in, bytes_out, offsets = dict(visit.ask("cluster", view="sizes")["reports"]["1"]["rows"])["loaded"]
     assert [size, bytes_in, bytes_out, offsets] == pytest.approx([2e6, 2e6, 2e6, 20], rel=0.01)
 

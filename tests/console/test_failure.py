@@ -138,7 +138,7 @@ def check_the_command_names_the_same(
 
 def check_partial_figures_are_marked(page: Page) -> None:
     expect(page.locator(".stats .card", has_text=LACKS).locator("dt")).to_have_text(["Produce", "Fetch", "Upload lag"])
-    expect(page.get_by_role("img", name="Now: Produce –, Fetch –")).to_be_visible()
+    expect(page.get_by_role("img", name=re.compile("Now: Produce at least .*, Fetch at least "))).to_be_visible()
     assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
     assert_accessible(page)
     page.get_by_role("link", name="Brokers").click()

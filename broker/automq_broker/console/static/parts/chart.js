@@ -27,7 +27,8 @@ export function Chart({ label, names, data, format, axisFormat = format, partial
     };
   }, []);
   useEffect(() => plot.current.setData(data), [data]);
-  const latest = names.map((name, at) => `${name} ${format(data[at + 1].at(-1))}`).join(", ");
+  const bound = partial.at(-1) ? "at least " : "";
+  const latest = names.map((name, at) => `${name} ${bound}${format(data[at + 1].at(-1))}`).join(", ");
   return html`<div class="chart" ref=${box} role="img" aria-label="${label}. Now: ${latest}"></div>`;
 }
 
