@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import math
 import os
 import signal
 import socket
@@ -68,7 +69,7 @@ class Site:
             with urllib.request.urlopen(f"http://127.0.0.1:{self.port}/metrics", timeout=5) as response:
                 families = text_string_to_metric_families(response.read().decode())
         except OSError:
-            return None
+            return math.nan  # equals nothing, so that a slow response does not count as an absent series
         samples = (each for family in families for each in family.samples)
         return next((s.value for s in samples if (s.name, s.labels.get("topic")) == (metric.name, topic)), None)
 
@@ -139,6 +140,7 @@ def test_records_that_do_not_fit_halt_a_table_until_they_are_tolerated(site):
     site.create("typed")
     produce(site.broker, "typed", ["a"])
     assert site.values("typed") == ["a"]
+    site.wait_for(tables.HALTED, "typed", 0)
     site.set("typed", tables.ENABLE, "false")
     site.wait_for(tables.HALTED, "typed", None)
     produce(site.broker, "typed", ["b", "c"], partition=1)

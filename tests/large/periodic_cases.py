@@ -1,9 +1,11 @@
 """The work that a broker does by itself, with records in every partition."""
 
+import gc
 import time
 from dataclasses import replace
 from unittest import mock
 
+from automq_broker.admin.usage import UsageMeter
 from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.contract import admin
 from automq_broker.engine.partitions.load_report import LoadReport
@@ -80,8 +82,8 @@ def erasure_in_an_object_of_all_partitions(large):
 
 @covers()
 def usage_of_all_topics(large):
-    _engine_after_upload(large)
-    (meter,) = [each.__self__ for each in large.pages._metrics._large_sources if each.__name__ == "named_samples"]
+    engine = _engine_after_upload(large)
+    (meter,) = [each for each in gc.get_objects() if type(each) is UsageMeter and each._metadata is engine.metadata]
     with large.measuring():
         cost = large.call(admin.COST)
         large.on_loop(lambda: run_sliced(meter._end_minute()))

@@ -42,8 +42,8 @@ _STARTS_AT_ONCE = 1000
 _INDEX_S_MAX = 10.0
 """The timeout for reading an index. A GET may hang forever, and all other partitions wait for the check to end."""
 
-_CHECKED_AT_ONCE = 30
-"""The number of partitions checked per event loop iteration. Each costs time in proportion to its ranges."""
+_CHECKED_AT_ONCE = 10
+"""The number of partitions checked per event loop iteration. Each costs time for its ranges and its former configs."""
 
 
 _AGE_READS_MAX = 100
