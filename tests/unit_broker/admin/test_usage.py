@@ -147,9 +147,9 @@ def test_storage_is_divided_among_a_topics_producers_and_exported_by_one_broker(
     )
     assert of_other_broker == []
     show_grouping(cost, Grouping.USER)
-    assert [line.split()[0] for line in capsys.readouterr().out.splitlines()[4:-1]] == [
-        row.name for row in cost.breakdown[Grouping.USER]
-    ]
+    notice, *lines = capsys.readouterr().out.splitlines()
+    assert "from a short sample" in notice
+    assert [line.split()[0] for line in lines[4:-1]] == [row.name for row in cost.breakdown[Grouping.USER]]
 
 
 def test_copies_between_zones_are_paid_by_the_prefix_and_the_user_that_cause_them():
