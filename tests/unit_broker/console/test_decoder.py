@@ -19,6 +19,7 @@ from automq_broker.settings import load_settings
 from automq_broker.wire.records import Record, encode_batch
 from fakes.processes.schema_registry import SchemaRegistry, schema_registry
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from pydantic_core import to_json
 
 LINKED = {"type": "record", "name": "Link", "fields": [{"name": "next", "type": ["null", "Link"]}]}
 WRONG_DEFAULT = {"type": "record", "name": "R", "fields": [{"name": "a", "type": "int", "default": None}]}
@@ -55,7 +56,7 @@ def prefix(registry: SchemaRegistry, avro: object = None, **more: object) -> byt
         (["null", "bytes"], b"\x02\x02\xff", '"ff"'),
         ("float", b"\x00\x00\xc0\x7f", '"NaN"'),
         (["null", {"type": "map", "values": "float"}], b"\x02\x02\x02a\xcd\xcc\xcc\x3d\x00", '{"a":0.1}'),
-        ({"type": "array", "items": {"type": "float"}}, b"\x02\xff\xff\x7f\x7f\x00", "[3.4028235e+38]"),
+        ({"type": "array", "items": {"type": "float"}}, b"\x02\xff\xff\x7f\x7f\x00", to_json([3.4028235e38]).decode()),
         ({"type": "bytes", "logicalType": "decimal", "precision": 2, "scale": 1}, b"\x04\xfb\x2e", '"-123.4"'),
         ({"type": "int", "logicalType": "time-millis"}, b"\xfe\xff\xff\xff\x0f", "2147483647"),
         (LINKED, b"\x02\x00", '{"next":{"next":null}}'),
