@@ -88,9 +88,9 @@ class Applications:
         assert self.producer.flush(120) == 0
         self.write_transaction("ledger").commit_transaction(120)
         self.stack.callback(self.write_transaction("blocked").abort_transaction, 120)
-        for group in ("restless", "paused", "forgetful", "blocked", "stopped", "twin"):
+        for group in ("restless", "paused", "forgetful", "blocked", "stopped", "ambiguous"):
             with closing(self.consumer(group, MANUAL)) as consumer:
-                topic = "healthy" if group == "twin" else group
+                topic = "healthy" if group == "ambiguous" else group
                 consumer.commit(offsets=[TopicPartition(topic, 0, 0)], asynchronous=False)
         self.ledger = self.member("ledger", MANUAL)
         self.slow = [self.member("skewed", KIP_848), self.member("slow", {})]
@@ -99,7 +99,7 @@ class Applications:
             self.member("metered", {**KIP_848, "client.id": "metered"}),
             self.member("restless", {**MANUAL, "heartbeat.interval.ms": 500}),
             self.member("paused", {}, is_paused=True),
-            self.member("twin", {}, topic="healthy", is_paused=True),
+            self.member("ambiguous", {}, topic="healthy", is_paused=True),
             self.member("forgetful", {**KIP_848, **MANUAL, "client.id": "forgetful"}),
             self.member("blocked", {"client.id": "blocked"}),
         ]
@@ -158,8 +158,8 @@ def test_each_group_gets_the_cause_of_its_lag_and_no_other(tmp_path: Path) -> No
         assert [found[each]["trend"] for each in ("slow", "ledger")] == ["growing", "steady"]
         assert found["stopped"]["lag_seconds"] >= 35
         assert (found["ledger"]["lag"], found["ledger"]["lag_seconds"]) == (1, 0)
-        twin = shell("group", "describe", "twin", "--json").json["causes"]
-        assert [(each["is_certain"], " may " in each["text"]) for each in twin] == [(False, True)]
+        ambiguous = shell("group", "describe", "ambiguous", "--json").json["causes"]
+        assert [(each["is_certain"], " may " in each["text"]) for each in ambiguous] == [(False, True)]
         assert "Cause: The quota consumer_byte_rate throttles metered in metered-0" in (
             shell("group", "describe", "metered").out
         )

@@ -168,8 +168,8 @@ def check_the_failover_is_still_listed(page: Page, up: UpProcess, capsys: pytest
     page.reload()
     cells = [re.compile(r"\d{4}-"), f"Broker {VICTIM}", "The controller got no heartbeat from it", "2"]
     expect(rows(page, "Failovers").locator("td")).to_have_text([*cells, re.compile(r"\d\.\d s"), "An adopter"])
-    told = rf"Failover .* broker {VICTIM}: .*; 2 partitions recovered [\d.]+ s later by an adopter"
-    wait_until(lambda: re.search(told, status(up, capsys)), 60, "the failover in the status", every_s=1)
+    reported = rf"Failover .* broker {VICTIM}: .*; 2 partitions recovered [\d.]+ s later by an adopter"
+    wait_until(lambda: re.search(reported, status(up, capsys)), 60, "the failover in the status", every_s=1)
 
 
 def test_the_admin_token_lists_the_brokers(page: Page, secured: SecuredBroker) -> None:
