@@ -95,6 +95,11 @@ class TrashView:
             return None
         return TopicLocation(current, None if current in state.trash else state.stored_topics[current].name)
 
+    def former_ids(self, topic_id: UUID) -> list[UUID]:
+        """See Trash."""
+        state = self._state()
+        return trash.former_ids(state, topic_id) if topic_id in state.stored_topics else []
+
     def find_by_time(self, name: str, wall_ms: int) -> TopicLocation | None:
         """See Trash."""
         state = self._state()

@@ -5,17 +5,19 @@ as a reset only where it lowers an offset, or changes one that another connectio
 commit on a connection is saved too. When that connection advances an offset again, the change is marked as a COMMIT.
 
 A commit that passes the end of a partition's hidden records (`metadata.hidden`) is saved as a JUMP. Jumps are never
-undone; they tell which records a group has missed.
+undone; they tell which records a group has missed. An undo that hidden records cut short jumps from the former offset.
+A commit that puts the group before missed records removes them from its jumps.
 
 ORDER: the former offsets are appended before the change, which usually shares their batch. A large change that fails may
 leave them behind, and undoing it then restores the offsets that the group had at that time.
 """
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import accumulate
 from typing import TYPE_CHECKING, Final, TypeVar
+from uuid import UUID
 
 from automq_broker.groups.messages import Committer
 from automq_broker.groups.pending_writes import PendingWrites
@@ -60,10 +62,11 @@ class _History:
     moves: int = 0
     """The number of moves in `changes`."""
     moves_max: int = _MOVES_MIN
+    """The limit of `moves`. It grows with the group, so that the largest change still fits several times."""
     last_ms: int = 0
     """The time of the newest change. Times identify changes, so each is higher than the one before."""
-    unproven: dict[int, int] = field(default_factory=dict)
-    """By connection, the time of a reset that may turn out to be a consumer's commit."""
+    possible_commits: dict[int, int] = field(default_factory=dict)
+    """By connection, the time of a saved reset that may turn out to be a consumer's commit."""
 
     def apply(self, record: ChangeRecord) -> None:
         """Apply a record or tombstone."""
@@ -77,6 +80,13 @@ class _History:
             self.changes[key] = new
             self.moves += len(new.moves)
             self.last_ms = max(self.last_ms, new.time_ms)
+
+    def note_possible_commit(self, connection_id: int, time_ms: int) -> None:
+        """Add to `possible_commits`. Each change has a move, so more than `moves_max` of them cannot all exist."""
+        self.possible_commits[connection_id] = time_ms
+        if len(self.possible_commits) > self.moves_max:
+            oldest = next(iter(self.possible_commits))
+            del self.possible_commits[oldest]
 
 
 class FormerOffsets:
@@ -106,19 +116,28 @@ class FormerOffsets:
         return list(self._groups[group_id].jumps.values()) if group_id in self._groups else []
 
     def before_commit(
-        self, context: "EventContext", group: "AnyGroup", records: Sequence[OffsetRecord], by: Committer | None
+        self,
+        context: "EventContext",
+        group: "AnyGroup",
+        records: Sequence[OffsetRecord],
+        by: Committer | None,
+        former: Mapping[_Key, int] | None = None,
     ) -> tuple[Move, ...]:
-        """Save what a commit is about to replace, and return its moves if it is a reset. `by` is None for a member."""
-        self._save_jumps(context, group, records)
+        """Save what a commit is about to replace, and return its moves if it is a reset.
+
+        `by` is None for a member. An undo gives the `former` offsets that it stands for, by topic and partition.
+        """
+        self._update_jumps(context, group, records, former or {})
         if by is None:
             return ()
         moves = _resets(records, by, group.offsets.get)
         if moves and by.kind is not ChangeKind.UNDO and not group.writes.are_settled:  # COST: an undo has many pieces
             coming = {(each.topic, each.partition): each.value for each in group.writes.commits()}
             moves = _resets(records, by, lambda *key: coming.get(key) or group.offsets.get(*key))
+        history = self._groups.get(group.group_id)
         if moves:
             self._save(context, group, by, by.kind or ChangeKind.RESET, moves)
-        elif (history := self._groups.get(group.group_id)) is not None and by.connection_id in history.unproven:
+        elif history is not None and by.connection_id in history.possible_commits:
             self._mark_if_advanced(context, history, group, records, by)
         return moves
 
@@ -147,28 +166,29 @@ class FormerOffsets:
             last = each.moves[-1]
             if each.time_ms <= until_ms and last.after - 1 not in self._trash.hidden(last.topic_id, last.partition):
                 keys.append(key)
-        history.unproven = {key: time_ms for key, time_ms in history.unproven.items() if time_ms > until_ms}
+        history.possible_commits = {key: at_ms for key, at_ms in history.possible_commits.items() if at_ms > until_ms}
         self._write(context, history, [ChangeRecord(group_id, *key, None) for key in keys])
         return len(history.changes) + len(history.jumps)
 
     def _save(
         self, context: "EventContext", group: "AnyGroup", by: Committer, kind: ChangeKind, moves: Sequence[Move]
     ) -> None:
+        """Append a change, and delete the older ones for which the group then has no room."""
         if self._trash is None or not self._trash.undo_ms():
             return
         history = self._history(group.group_id)
-        time_ms = history.last_ms = max(context.now.wall_ms, history.last_ms + 1)
-        history.moves_max = max(history.moves_max, _MOVES_PER_PARTITION * max(len(group.offsets), len(moves)))
+        time_ms = max(context.now.wall_ms, history.last_ms + 1)
+        history.last_ms = time_ms
+        partitions = max(len(group.offsets), len(moves))
+        history.moves_max = max(history.moves_max, _MOVES_PER_PARTITION * partitions)
+        if kind is ChangeKind.RESET and _may_be_consumer(by, moves):
+            history.note_possible_commit(by.connection_id, time_ms)
         name = f"{by.principal} ({by.client_id})"[:_NAME_MAX]
         records = [
             ChangeRecord(group.group_id, str(time_ms), number, Change(kind, time_ms, name, piece))
             for number, piece in enumerate(in_pieces(moves))
         ]
-        if kind is ChangeKind.RESET and by.kind is None and all(each.after > each.before for each in moves):
-            history.unproven[by.connection_id] = time_ms
-        if len(history.unproven) > history.moves_max:
-            del history.unproven[next(iter(history.unproven))]
-        self._write(context, history, [*records, *_dropped(history, len(moves)), *_rewound_jumps(history, moves)])
+        self._write(context, history, [*records, *_dropped(history, len(moves))])
 
     def _mark_if_advanced(
         self,
@@ -179,39 +199,45 @@ class FormerOffsets:
         by: Committer,
     ) -> None:
         """Mark a connection's reset as a COMMIT if this commit advances an offset, as a consumer does."""
-        name = str(history.unproven[by.connection_id])
+        name = str(history.possible_commits[by.connection_id])
         pairs = ((group.offsets.get(each.topic, each.partition), each.value) for each in records)
         if history.writes.are_settled and any(old and new and new.offset > old.offset for old, new in pairs):
-            del history.unproven[by.connection_id]
+            del history.possible_commits[by.connection_id]
             marked: list[ChangeRecord] = []
             while (piece := history.changes.get((name, len(marked)))) is not None:
                 marked.append(ChangeRecord(group.group_id, name, len(marked), replace(piece, kind=ChangeKind.COMMIT)))
             self._write(context, history, marked)
 
-    def _save_jumps(self, context: "EventContext", group: "AnyGroup", records: Sequence[OffsetRecord]) -> None:
-        """COST: one lookup for each topic, unless it has hidden records.
+    def _update_jumps(
+        self, context: "EventContext", group: "AnyGroup", records: Sequence[OffsetRecord], former: Mapping[_Key, int]
+    ) -> None:
+        """COST: one lookup for each topic, unless it has hidden records or the group has jumps.
 
         A transaction's jump is saved at once. If it aborts, the group's offset shows that the jump did not happen.
         """
         if (trash := self._trash) is None:
             return
         hiding = set(filter(trash.has_hidden, {each.topic for each in records}))
-        saved = []
-        for record in records if hiding else ():
-            old, new = group.offsets.get(record.topic, record.partition), record.value
-            if record.topic not in hiding or old is None or new is None or not 0 <= old.offset < new.offset:
+        history = self._groups.get(group.group_id)
+        saved = history.jumps if history else {}
+        if not hiding and not saved:
+            return
+        changed: list[ChangeRecord] = []
+        for record in records:
+            new = record.value
+            assert new is not None
+            old = group.offsets.get(record.topic, record.partition)
+            committed = NO_OFFSET if old is None else old.offset
+            origin = former.get((record.topic, record.partition), committed)
+            hidden = trash.hidden(new.topic_id, record.partition) if record.topic in hiding else range(0)
+            is_jump = bool(hidden) and 0 <= origin < hidden.stop <= new.offset
+            if not is_jump and (not saved or 0 <= committed <= new.offset):
                 continue
-            if (hidden := trash.hidden(new.topic_id, record.partition)) and old.offset < hidden.stop <= new.offset:
-                key = str(new.topic_id), record.partition
-                earlier = self._history(group.group_id).jumps.get(key)
-                moves = [each for each in (earlier.moves if earlier else ()) if each.before < old.offset]
-                moves.append(Move(new.topic_id, record.partition, old.offset, hidden.stop))
-                if len(moves) > _JUMPS_MAX:
-                    moves[:2] = [moves[0]._replace(after=moves[1].after)]
-                jump = Change(ChangeKind.JUMP, context.now.wall_ms, "", tuple(moves))
-                saved.append(ChangeRecord(group.group_id, *key, jump))
-        if saved:
-            self._write(context, self._history(group.group_id), saved)
+            ids = (*trash.former_ids(new.topic_id), new.topic_id)
+            jump = Move(new.topic_id, record.partition, origin, hidden.stop) if is_jump else None
+            changed += _changed_jumps(record, saved, ids, jump, context.now.wall_ms)
+        if changed:
+            self._write(context, self._history(group.group_id), changed)
 
     def _write(self, context: "EventContext", history: _History, records: Sequence[ChangeRecord]) -> None:
         def append(piece: tuple[ChangeRecord, ...]) -> None:
@@ -249,6 +275,12 @@ def _resets(
     return tuple(moves)
 
 
+def _may_be_consumer(by: Committer, moves: Sequence[Move]) -> bool:
+    """Whether a commit from outside the group looks like a consumer's: it only advances, and no known tool sent it."""
+    is_known_tool = by.kind is not None
+    return not is_known_tool and all(each.after > each.before for each in moves)
+
+
 def _dropped(history: _History, added: int) -> Iterator[ChangeRecord]:
     """Yield the tombstones of whole changes that make room for `added` moves: consumers' commits first, then the oldest."""
     excess, last_ms = history.moves + added - history.moves_max, None
@@ -260,14 +292,28 @@ def _dropped(history: _History, added: int) -> Iterator[ChangeRecord]:
         yield ChangeRecord(history.group_id, *key, None)
 
 
-def _rewound_jumps(history: _History, moves: Iterable[Move]) -> Iterator[ChangeRecord]:
-    """Yield the records that forget the jumps before which a reset puts the group, because it now reads those records."""
-    for move in moves if history.jumps else ():
-        key = str(move.topic_id), move.partition
-        if 0 <= move.after < move.before and (jumps := history.jumps.get(key)) is not None:
-            left = tuple(each for each in jumps.moves if each.before < move.after)
-            if left != jumps.moves:
-                yield ChangeRecord(history.group_id, *key, replace(jumps, moves=left) if left else None)
+def _changed_jumps(
+    commit: OffsetRecord, saved: Mapping[_Key, Change], ids: Sequence[UUID], jump: Move | None, now_ms: int
+) -> Iterator[ChangeRecord]:
+    """Yield the records that bring a partition's jumps up to a commit. The last of the topic's `ids` is its current one."""
+    assert commit.value is not None
+    reached = commit.value.offset if jump is None else jump.before
+    for topic_id in ids:
+        key = str(topic_id), commit.partition
+        earlier = saved.get(key)
+        moves = earlier.moves if earlier else ()
+        left = tuple(each._replace(after=min(each.after, reached)) for each in moves if each.before < reached)
+        if jump is not None and topic_id == jump.topic_id:
+            yield ChangeRecord(commit.group_id, *key, Change(ChangeKind.JUMP, now_ms, "", _merged((*left, jump))))
+        elif earlier is not None and left != moves:
+            yield ChangeRecord(commit.group_id, *key, replace(earlier, moves=left) if left else None)
+
+
+def _merged(jumps: tuple[Move, ...]) -> tuple[Move, ...]:
+    if len(jumps) <= _JUMPS_MAX:
+        return jumps
+    first, second, *rest = jumps
+    return (first._replace(after=second.after), *rest)
 
 
 def in_pieces(moves: Sequence[Move]) -> Iterator[tuple[Move, ...]]:

@@ -186,6 +186,8 @@ class CommitRequest:
     knows_missing_groups: bool = True
     """Version 9 and later know GROUP_ID_NOT_FOUND; before, a missing group was an ILLEGAL_GENERATION."""
     by: Committer | None = None
+    former: Mapping[tuple[str, int], int] | None = None
+    """In an undo, the former offsets by topic and partition. Where records are removed, `offsets` has higher ones."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -63,7 +63,7 @@ def on_commit(context: EventContext, group: AnyGroup, request: CommitRequest, to
         return
     _report_if_restored(context, group, request)
     _note_commit(context, group, records[0])
-    moves = context.former.before_commit(context, group, records, request.by)
+    moves = context.former.before_commit(context, group, records, request.by, request.former)
 
     def stored(context: EventContext, fault: ErrorCode) -> None:
         context.reply(token, CommitAnswer(fault, too_large, () if fault else moves))

@@ -58,6 +58,9 @@ class Trash(Protocol):
     def find(self, topic_id: UUID) -> TopicLocation | None:
         """Return the topic that has or had this id; None once it is purged."""
 
+    def former_ids(self, topic_id: UUID) -> Sequence[UUID]:
+        """Return the ids that a topic had before its restores under other names."""
+
     def find_by_time(self, name: str, wall_ms: int) -> TopicLocation | None:
         """Return the trashed topic that had this name at that time."""
 

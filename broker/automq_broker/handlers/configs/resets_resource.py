@@ -65,17 +65,18 @@ async def act(request: IncrementalAlterConfigsRequest, context: RequestContext) 
     for name in names.values():
         require(Operation.READ, name, context.allows(Operation.READ, topic_named(name)))
         await slicer.spend(_MOVE_COST)
-    moves = await run_sliced(mapped(lambda each: each.first._replace(before=each.row.offset), plan, _MOVE_COST))
+    targets = await run_sliced(mapped(lambda each: each.first._replace(after=each.row.offset), plan, _MOVE_COST))
     by, results = committer_of(context)._replace(kind=ChangeKind.UNDO), []
-    for piece in in_pieces(moves):
+    for piece in in_pieces(targets):
         existing = context.services.metadata.state.live_topic  # ORDER: as in OffsetCommit, in the step of the commit
         offsets = tuple(
-            OffsetToCommit(names[each.topic_id], each.partition, each.before, -1, each.metadata, each.topic_id)
+            OffsetToCommit(names[each.topic_id], each.partition, each.after, -1, each.metadata, each.topic_id)
             for each in piece
             if existing(each.topic_id)
         )
+        former = {(names[each.topic_id], each.partition): each.before for each in piece}
         try:
-            commit = CommitRequest(group_id=group_id, offsets=offsets, by=by)
+            commit = CommitRequest(group_id=group_id, offsets=offsets, by=by, former=former)
             results.append(context.services.groups.commit(commit, lambda answer: answer))
         except ClientFault as fault:
             results.append(CommitAnswer(ErrorCode(fault.code)))

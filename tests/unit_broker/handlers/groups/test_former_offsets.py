@@ -27,6 +27,7 @@ from automq_broker.wire.apis.k42_delete_groups import DeleteGroupsRequest
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.coordinators.group_broker import story
 from fakes.engine.handler_context import response_of
+from fakes.engine.moves_world import one_batch
 from fakes.virtual_time import LoopClock, run_virtual
 from unit_broker.handlers.transactions.trash_support import FIRST, running
 
@@ -83,6 +84,13 @@ class Clients:
             SetConfigs(resource_type=ResourceType.BROKER, resource_name="", upserts=upserts, deletes=())
         )
 
+    async def write(self, count):
+        await asyncio.sleep(2)
+        partition = self.broker.engine.partition("t", 0)
+        for _ in range(count):
+            await partition.append(one_batch(b"value"))
+        await self.broker.engine.trimmer.upload_with_others(partition.stream_id)
+
     async def hide(self, offset):
         """Hide the records of `t` below an offset."""
         state, now_ms = self.broker.life.control.state, LoopClock().now_ms()
@@ -91,8 +99,8 @@ class Clients:
         keyspace = hidden.keyspace_of(topic)
         state.config_rows[keyspace.resource] = keyspace.command({topic.streams[0]: steps}).upserts
 
-    async def jumps(self):
-        rows = [json.loads(row.value) for row in await resets_resource.jumps("jumps:t", self.context)]
+    async def jumps(self, topic="t"):
+        rows = [json.loads(row.value) for row in await resets_resource.jumps(f"jumps:{topic}", self.context)]
         return [(row["start_offset"], row["end_offset"]) for row in rows]
 
 
@@ -319,6 +327,34 @@ async def test_an_undo_stops_at_the_start_of_the_log():
         await c.hide(100)
         assert [(row["offset"], row["expired"]) for row in (await c.plan())[1]] == [(100, 90)]
         assert await c.undo() == {"t": 100}
+        assert await c.jumps() == [(10, 100)]
+
+
+@story
+async def test_an_undo_over_hidden_records_that_the_group_had_read_is_no_jump():
+    async with clients() as c:
+        await c.commit(CONSUMER, 150)
+        await c.commit(ADMIN, 10)
+        await c.hide(100)
+        assert await c.undo() == {"t": 150}
+        assert await c.jumps() == []
+
+
+@story
+async def test_a_group_that_goes_back_keeps_only_the_jumps_before_it_also_under_another_topic_name():
+    async with clients() as c:
+        await c.write(150)
+        await c.broker.commit(10)
+        await c.hide(100)
+        await c.broker.commit(150)
+        await c.broker.commit(60)
+        assert await c.jumps() == [(10, 60)]
+        await c.broker.delete()
+        await c.broker.settled()
+        await c.broker.restore(name="old")
+        assert await c.jumps("old") == [(10, 60)]
+        await c.commit(ADMIN, 10, topic="old")
+        assert await c.jumps("old") == []
 
 
 def test_the_stored_form_is_fixed_and_damage_is_detected():
