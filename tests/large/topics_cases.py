@@ -3,6 +3,8 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from automq_broker.concurrency.many_tasks import run_each
+from automq_broker.metadata.hidden import PurgeHidden
 from automq_broker.metadata.rows import ResourceType, is_hidden_config
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.records import Record, decode_records, encode_batch
@@ -145,9 +147,15 @@ def life_of_a_thousand_topics(large):
         large.tool.ok("DeleteRecords", topics=topics_of(names, offset=-1), timeout_ms=TIMEOUT_MS)
     assert set(offsets(large, EARLIEST, names).values()) == {1}
     engine = engine_of(large)
+
+    async def purge():
+        now_ms = engine.outside.clock.now_ms()
+        topic_ids = map(engine.metadata.state.topic_ids.get, names)
+        await run_each(engine.metadata.submit(PurgeHidden(topic_id=each, now_ms=now_ms)) for each in topic_ids)
+
     with large.measuring(PURGE_LINES):
-        assert large.on_loop(engine.hidden_records.erase_now) == []
-    assert not engine.open_partitions.with_hidden
+        large.on_loop(purge)
+        until(lambda: not engine.open_partitions.with_hidden)
     with large.measuring(COMMIT_LINES):
         large.tool.ok("DeleteTopics", topics=[{"name": name} for name in names], timeout_ms=TIMEOUT_MS)
         until(lambda: engine_of(large).open_partitions.named(names[-1], 2) is None)

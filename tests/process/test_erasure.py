@@ -34,6 +34,7 @@ PADDING = {0: 10, 1: 1_100_000}
 ERASED = [
     f"erased {topic}-{index}".encode() for topic in TOPICS for index in PADDING if topic not in ("kept", "trashed")
 ]
+EXCEPT_TRASHED = "--exclude-topics=trashed"
 SETTINGS = {
     "s3.stream.object.split.size": str(1 << 20),
     "message.max.bytes": "2000000",
@@ -93,6 +94,8 @@ class Cluster:
         for done in admin.delete_topics(["purged", "trashed"]).values():
             done.result(30)
         assert self.automq("topic", "purge", "purged", "--yes") == OK
+        for name in ("truncated", "expired"):
+            assert self.automq("topic", "purge", name, "--removed", "--yes") == OK
 
     def found(self, markers: list[bytes], below: str = "*") -> set[bytes]:
         """Return the markers that are in any file of the bucket or the brokers."""
@@ -169,9 +172,8 @@ def test_erase_wait_leaves_no_marker_and_fails_while_a_broker_is_down(
     with started(tmp_path, {"log.retention.check.interval.ms": "2000"}) as cluster:
         with traffic(cluster):
             capsys.readouterr()
-            assert cluster.automq("cluster", "erase", "--wait") == OK, capsys.readouterr().out
+            assert cluster.automq("cluster", "erase", "--wait", EXCEPT_TRASHED) == OK, capsys.readouterr().out
             assert cluster.found(ERASED) == set()
-        assert "in the trash are not erased: trashed." in capsys.readouterr().out
         assert any("erasure requested" in each.process.log() for each in cluster.brokers)
         # The restarted broker recovers from its erased WAL.
         cluster.brokers[1].kill()
@@ -191,7 +193,7 @@ def test_a_stopped_broker_with_an_empty_wal_in_the_bucket_does_not_fail_it(
 ) -> None:
     with started(tmp_path, {"s3.wal.path": "s3"}) as cluster:
         cluster.brokers[-1].stop()
-        assert cluster.automq("cluster", "erase", "--wait") == OK, capsys.readouterr().out
+        assert cluster.automq("cluster", "erase", "--wait", EXCEPT_TRASHED) == OK, capsys.readouterr().out
         assert cluster.found(ERASED) == set()
         cluster.brokers[-1].start()
         cluster.check_live_records()

@@ -3,7 +3,6 @@
 from automq_broker.assembly.inter_broker import InterBroker
 from automq_broker.cluster_jobs.broadcast import to_any_broker
 from automq_broker.cluster_jobs.erasure import ClusterErasure
-from automq_broker.engine.erasure import Step
 from automq_broker.engine.lifecycle.startup import RunningEngine
 from automq_broker.handlers.controller_rpc import ERASE_STEP
 from automq_broker.ports import Bucket
@@ -15,10 +14,7 @@ def build_erasure(running: RunningEngine, others: InterBroker | None, wal_bucket
     engine = running.engine
 
     async def answer(request: EraseStepRequest) -> EraseStepResponse:
-        if request.step not in set(Step):
-            return EraseStepResponse(is_finished=True, problems=["its release is older than the controller's"])
-        problems = await engine.eraser.poll(request.job_id, Step(request.step), request.excluded_topics)
-        return EraseStepResponse(is_finished=problems is not None, problems=problems or [])
+        return await engine.eraser.poll(request)
 
     if others is not None:
         others.register_handler(answer, ERASE_STEP)

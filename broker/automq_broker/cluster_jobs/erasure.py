@@ -2,13 +2,16 @@
 
 Each step covers what was deleted before it began, so an erasure ends although producers and retention continue. Its state
 is only in memory. Every step can be repeated, so a new controller starts the erasure again.
+
+An erasure destroys nothing that can be undone. It leaves the trash and hidden records, and fails until they are purged.
+Objects and WALs are shared, so it also frees the bytes that other topics have already lost for good.
 """
 
 import asyncio
 import contextlib
 import logging
 import random
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from itertools import islice
@@ -16,21 +19,21 @@ from uuid import UUID
 
 from automq_broker.cluster_jobs.broadcast import Send
 from automq_broker.concurrency.time_slicer import run_sliced
-from automq_broker.contract import admin
+from automq_broker.contract import admin, tables
 from automq_broker.contract.admin.erasure import EraseRequest, Erasure
 from automq_broker.contract.durability import WalKind
 from automq_broker.contract.restore import RELEASE_COMMAND, Hold
-from automq_broker.engine.erasure import Step, topic_filter
+from automq_broker.engine.erasure import Step, TopicSelection
 from automq_broker.engine.point_contents import DeletedRecords
 from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
 from automq_broker.engine.retention.point_gc import PointCollector
 from automq_broker.kernel.errors import NotMine, Refused, Retry
 from automq_broker.kernel.ids import NodeId, ObjectId, StreamId
 from automq_broker.kernel.steps import Steps
-from automq_broker.metadata import durability, points, restored, trash
+from automq_broker.metadata import durability, hidden, points, restored, trash
 from automq_broker.metadata.commands import CATCH_UP
 from automq_broker.metadata.keyspaces import Point
-from automq_broker.metadata.rows import NO_VOLUME, NodeRow, NodeStatus, ResourceType
+from automq_broker.metadata.rows import NO_VOLUME, NodeRow, NodeStatus, ResourceType, original_name
 from automq_broker.metadata.state import State
 from automq_broker.objects import keys
 from automq_broker.ports import Bucket, BucketDenied, BucketUnavailable, Metadata, PeerDenied, PeerUnavailable
@@ -46,16 +49,27 @@ _MOVE_PAUSE_S = 2.0
 
 
 @dataclass(slots=True)
+class _FoundTopics:
+    """The selected topics whose records an erasure does not reach, and the patterns that match no topic."""
+
+    trashed: dict[UUID, str] = field(default_factory=dict)
+    held: list[str] = field(default_factory=list)
+    with_table: list[str] = field(default_factory=list)
+    unmatched: set[str] = field(default_factory=set)
+
+
+@dataclass(slots=True)
 class _Run:
     """The progress of one erasure."""
 
-    excluded_topics: tuple[str, ...]
+    request: EraseRequest
+    selection: TopicSelection
     step: str = "waiting for the previous erasure"
     problems: list[str] = field(default_factory=list)
     objects_deleted: int = 0
     points: tuple[int, ...] = ()
-    trashed_topics: int = 0
-    trashed_names: tuple[str, ...] = ()
+    found: _FoundTopics = field(default_factory=_FoundTopics)
+    unpurged: list[str] = field(default_factory=list)
     is_finished: bool = False
 
 
@@ -86,8 +100,8 @@ class ClusterErasure:
         self._send = send
         self._rng = rng
         self._runs: dict[UUID, _Run] = {}
-        self._waiting: dict[tuple[str, ...], _Run] = {}
-        """The erasures that have not begun, by their excluded topics. Only they cover all deletions before a request."""
+        self._waiting: dict[tuple[tuple[str, ...], ...], _Run] = {}
+        """The erasures that have not begun, by their patterns. Only they cover all deletions before a request."""
         self._is_requested = asyncio.Event()
 
     async def request(self, request: EraseRequest) -> Erasure:
@@ -98,11 +112,12 @@ class ClusterErasure:
         if not self._metadata.is_active_controller:
             raise NotMine("only the controller erases")
         if (run := self._runs.get(request.erasure)) is None:
-            excluded = request.exclude_topics
-            topic_filter(excluded)
-            run = self._runs[request.erasure] = self._waiting.setdefault(excluded, _Run(excluded))
+            patterns = request.topics, request.exclude_topics
+            run = self._waiting.setdefault(patterns, _Run(request, TopicSelection(*patterns)))
+            self._runs[request.erasure] = run
             self._is_requested.set()
-            audit.info("erasure requested", extra={"erasure": str(request.erasure), "by": "(admin token)"})
+            selected = {"topics": list(request.topics), "exclude_topics": list(request.exclude_topics)}
+            audit.info("erasure requested", extra={"erasure": str(request.erasure), "by": "(admin token)", **selected})
             if len(self._runs) > _KEYS_MAX:
                 del self._runs[next(iter(self._runs))]
         return Erasure(
@@ -110,9 +125,12 @@ class ClusterErasure:
             step="" if run.is_finished else run.step,
             problems=tuple(run.problems[: admin.PAGE_ROWS_MAX]),
             objects_deleted=run.objects_deleted,
-            trashed_topics=run.trashed_topics,
-            trashed_names=run.trashed_names,
+            trashed_topics=len(run.found.trashed),
+            trashed_names=tuple(islice(run.found.trashed.values(), _TOPICS_NAMED)),
             points=run.points,
+            unpurged_topics=tuple(run.unpurged[: admin.PAGE_ROWS_MAX]),
+            table_topics=tuple(run.found.with_table[: admin.PAGE_ROWS_MAX]),
+            unmatched_patterns=tuple(sorted(run.found.unmatched)),
         )
 
     async def run(self) -> None:
@@ -133,10 +151,7 @@ class ClusterErasure:
         run.step = "uploading and erasing the WALs, applying retention and compacting by key"
         await self._metadata.submit(CATCH_UP)
         # ORDER: the trash and the holds are read first. A purge or release during the erasure may come too late for it.
-        trashed = self._metadata.state.trash
-        run.trashed_topics = len(trashed)
-        run.trashed_names = tuple(each.name for each in islice(trashed.values(), _TOPICS_NAMED))
-        held = await run_sliced(_held_topics(self._metadata.state))
+        run.found = await run_sliced(_find_topics(self._metadata.state, run))
         is_cluster_held = restored.is_held(self._metadata.state, Hold.RETENTION)
         nodes, brokers = list(self._metadata.state.nodes.values()), []
         for node in nodes:
@@ -148,16 +163,9 @@ class ClusterErasure:
             else:
                 brokers.append(node.node_id)
         await self._clean(run, brokers)
-        if is_cluster_held:
-            run.problems.append(
-                "the cluster was restored, and its hold keeps expired and replaced records readable. "
-                f"Run `{RELEASE_COMMAND} --only {Hold.RETENTION}`"
-            )
-        if held:
-            run.problems.append(
-                f"a hold keeps expired and replaced records readable in {_some_of(held)}. "
-                "Run `automq topic release NAME` for each topic"
-            )
+        # ORDER: retention has hidden records in the first step. Those that expire from now on may miss the rewrites.
+        run.unpurged = await run_sliced(_with_hidden_records(self._metadata.state, run))
+        run.problems += _kept_on_purpose(run, is_cluster_held=is_cluster_held)
         run.step = "rewriting objects"
         # An object that its own broker could not rewrite gets another try in the check, which reports it.
         await self._on_all(run, brokers, Step.REWRITE)
@@ -169,7 +177,9 @@ class ClusterErasure:
         pinning = points.with_pinned_objects(state)
         object_ids, leases = list(map(ObjectId, state.deleting_entries)), list(map(ObjectId, state.blocks))
         for point in pinning:
-            if deleted := await self._deleted_in(point):
+            deleted = await self._deleted_in(point)
+            deleted = deleted._replace(topics=await run_sliced(_selected(deleted.topics, run.selection)))
+            if deleted:
                 run.points += (point.number,)
                 run.problems.append(_delay_by(point, deleted))
         problems = await self._on_all(run, brokers, Step.RELEASE)
@@ -237,7 +247,10 @@ class ClusterErasure:
         if not self._metadata.is_active_controller:
             raise NotMine("the controller changed")
         request = EraseStepRequest(
-            job_id=self._rng.getrandbits(63), step=step, excluded_topics=list(run.excluded_topics)
+            job_id=self._rng.getrandbits(63),
+            step=step,
+            topics=list(run.request.topics),
+            excluded_topics=list(run.request.exclude_topics),
         )
         problems: list[str] = []
 
@@ -255,6 +268,30 @@ class ClusterErasure:
         return problems
 
 
+def _kept_on_purpose(run: _Run, *, is_cluster_held: bool) -> Iterator[str]:
+    """Describe the records that stay until their owner gives them up."""
+    if run.unpurged:
+        yield (
+            f"removed records of {_some_of(run.unpurged)} can still be undeleted. "
+            "To give them up, run `automq topic purge NAME --removed` for each topic"
+        )
+    if run.found.trashed:
+        yield (
+            f"the trash keeps {_some_of(run.found.trashed.values())}. "
+            "To give them up, run `automq topic purge NAME` for each topic"
+        )
+    if is_cluster_held:
+        yield (
+            "the cluster was restored, and its hold keeps expired and replaced records readable. "
+            f"Run `{RELEASE_COMMAND} --only {Hold.RETENTION}`"
+        )
+    if run.found.held:
+        yield (
+            f"a hold keeps expired and replaced records readable in {_some_of(run.found.held)}. "
+            "Run `automq topic release NAME` for each topic"
+        )
+
+
 def _delay_by(point: Point, deleted: DeletedRecords) -> str:
     if deleted.topics:
         what = f"keeps deleted records of {_some_of(deleted.topics)}"
@@ -270,9 +307,9 @@ def _delay_by(point: Point, deleted: DeletedRecords) -> str:
     )
 
 
-def _some_of(names: Sequence[str]) -> str:
+def _some_of(names: Collection[str]) -> str:
     more = f" and {len(names) - _TOPICS_NAMED} more" if len(names) > _TOPICS_NAMED else ""
-    return ", ".join(names[:_TOPICS_NAMED]) + more
+    return ", ".join(islice(names, _TOPICS_NAMED)) + more
 
 
 async def _has_empty_wal(bucket: Bucket, node_id: NodeId) -> bool:
@@ -299,10 +336,43 @@ def _leader_epochs(state: State, only: Collection[StreamId] | None) -> Steps[dic
     return found
 
 
-def _held_topics(state: State) -> Steps[list[str]]:
-    held = []
-    for name in list(state.topic_ids):
-        if trash.held_since_ms(state.configs(ResourceType.TOPIC, name)) is not None:
-            held.append(name)
-        yield 2
-    return held
+def _find_topics(state: State, run: _Run) -> Steps[_FoundTopics]:
+    found = _FoundTopics(unmatched=set(run.request.topics))
+    # ORDER: both lists are copied at once, so that a topic which is restored or deleted meanwhile is in one of them.
+    trashed = dict(state.trash)
+    names = list(state.topic_ids)
+    for topic_id, topic in trashed.items():
+        found.unmatched.difference_update(run.selection.including(topic.name))
+        if run.selection.has(topic.name):
+            found.trashed[topic_id] = topic.name
+        yield 2 * run.selection.cost
+    for name in names:
+        found.unmatched.difference_update(run.selection.including(name))
+        if run.selection.has(name):
+            configs = state.configs(ResourceType.TOPIC, name)
+            if trash.held_since_ms(configs) is not None:
+                found.held.append(name)
+            if tables.is_enabled(configs):
+                found.with_table.append(name)
+        yield 2 * run.selection.cost
+    return found
+
+
+def _with_hidden_records(state: State, run: _Run) -> Steps[list[str]]:
+    """Return the selected topics with hidden records, also those that have gone to the trash during the erasure."""
+    names = []
+    for topic_id in list(state.stored_topics):
+        topic = None if topic_id in run.found.trashed else state.stored_topics.get(topic_id)
+        if topic is not None and hidden.keyspace_of(topic).resource in state.config_rows:
+            names.append(original_name(topic.name))
+        yield 5
+    return (yield from _selected(names, run.selection))
+
+
+def _selected(names: Sequence[str], selection: TopicSelection) -> Steps[list[str]]:
+    selected = []
+    for name in names:
+        if selection.has(name):
+            selected.append(name)
+        yield selection.cost
+    return selected

@@ -5,7 +5,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from enum import IntEnum
 
 from automq_broker.engine.cleaner.cleaner import Cleaner
@@ -22,6 +22,7 @@ from automq_broker.kernel.ids import ObjectId
 from automq_broker.kernel.regex import compiled
 from automq_broker.metadata.commands import CATCH_UP
 from automq_broker.ports import Metadata
+from automq_broker.wire.apis.k20013_erase_step import EraseStepRequest, EraseStepResponse
 
 _POLL_S = 5.0
 """The longest wait for a step in one call. It is shorter than the timeout of calls between brokers."""
@@ -29,13 +30,17 @@ _POLL_S = 5.0
 _UPLOAD_S_MAX = 600.0
 _UPLOAD_PAUSE_S = 0.5
 _PROBLEMS_MAX = 10
+_MATCH_COST = 5
 
 
 class Step(IntEnum):
-    """A step of an erasure. The values are sent between brokers."""
+    """A step of an erasure. The values are sent between brokers, and a broker refuses one that it does not know.
 
-    CLEAN = 1
-    """Upload the WAL and erase it, apply retention, delete the hidden records, and compact by key."""
+    SAFETY: 1 stays unused. For it, a broker of release 0.5.0 deletes what can be undone, in every topic.
+    """
+
+    CLEAN = 5
+    """Upload the WAL and erase it. In the selected topics, apply retention and compact by key."""
     REWRITE = 2
     """Rewrite this broker's objects that hold deleted records."""
     REWRITE_ALL = 3
@@ -44,16 +49,30 @@ class Step(IntEnum):
     """Stop using the replaced objects and the current block of object ids."""
 
 
-def topic_filter(excluded: Sequence[str]) -> Callable[[str], bool]:
-    """Return whether the records that a topic must keep are reported. Raises Refused for an invalid pattern.
+class TopicSelection:
+    """The topics of an erasure: those that match a pattern of `included`, or all if it is empty, except the `excluded`.
 
-    Some topics, such as those of Kafka Streams, always have recent tombstones or start inside a batch.
+    The erasure removes no record from another topic, and reports nothing about it. Raises Refused for an invalid pattern.
     """
-    try:
-        patterns = list(map(compiled, excluded))
-    except ValueError as wrong:
-        raise Refused(f"a pattern of excluded topics is invalid: {wrong}") from wrong
-    return lambda topic: not any(each.fullmatch(topic.encode()) for each in patterns)
+
+    def __init__(self, included: Sequence[str], excluded: Sequence[str]) -> None:
+        try:
+            self._included = {each: compiled(each) for each in included}
+            self._excluded = list(map(compiled, excluded))
+        except ValueError as wrong:
+            raise Refused(f"a pattern of topics is invalid: {wrong}") from wrong
+        self.cost = 2 + _MATCH_COST * (len(included) + len(excluded))
+        """The cost of matching one name, as a step of long work."""
+
+    def has(self, topic: str) -> bool:
+        """Whether the erasure covers the topic with this name."""
+        if any(each.fullmatch(topic.encode()) for each in self._excluded):
+            return False
+        return not self._included or bool(self.including(topic))
+
+    def including(self, topic: str) -> list[str]:
+        """Return the patterns of `included` that match a name."""
+        return [text for text, pattern in self._included.items() if pattern.fullmatch(topic.encode())]
 
 
 class BrokerEraser:
@@ -83,20 +102,25 @@ class BrokerEraser:
         self._cleaner = cleaner
         self._objects = objects
         self._ids = ids
-        self._wanted: tuple[int, Step, Sequence[str]] | None = None
-        self._finished: tuple[int, Step, Sequence[str]] | None = None
+        self._wanted: EraseStepRequest | None = None
+        self._finished: EraseStepRequest | None = None
         self._problems: list[str] = []
         self._changed = asyncio.Condition()
 
-    async def poll(self, job_id: int, step: Step, excluded_topics: Sequence[str]) -> list[str] | None:
-        """Request a step, and return its problems, or None if it has not finished yet. The same job runs only once."""
-        job = self._wanted = job_id, step, excluded_topics
+    async def poll(self, job: EraseStepRequest) -> EraseStepResponse:
+        """Request a step, and wait some seconds for its end. The same job runs only once."""
+        if job.step not in set(Step):
+            problem = "its release differs from the controller's; repeat the erasure after the upgrade"
+            return EraseStepResponse(is_finished=True, problems=[problem])
+        self._wanted = job
         async with self._changed:
             self._changed.notify_all()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_S):
                     await self._changed.wait_for(lambda: self._finished == job)
-        return self._problems if self._finished == job else None
+        if self._finished != job:
+            return EraseStepResponse(is_finished=False, problems=[])
+        return EraseStepResponse(is_finished=True, problems=self._problems)
 
     async def run(self) -> None:
         """Run the most recently requested step, forever."""
@@ -106,7 +130,7 @@ class BrokerEraser:
             assert self._wanted is not None
             job = self._wanted
             try:
-                problems = await self._run_step(job[1], topic_filter(job[2]))
+                problems = await self._run_step(Step(job.step), TopicSelection(job.topics, job.excluded_topics))
             except (Retry, NotMine, Refused) as error:
                 problems = [str(error)]
             if len(problems) > _PROBLEMS_MAX:
@@ -115,21 +139,21 @@ class BrokerEraser:
                 self._finished, self._problems = job, problems
                 self._changed.notify_all()
 
-    async def _run_step(self, step: Step, is_reported: Callable[[str], bool]) -> list[str]:
+    async def _run_step(self, step: Step, selection: TopicSelection) -> list[str]:
         await self._metadata.submit(CATCH_UP)
         match step:
             case Step.CLEAN:
-                return await self._clean(is_reported)
+                return await self._clean(selection)
             case Step.REWRITE:
                 return _described(await self._objects.erase_now())
             case Step.REWRITE_ALL:
                 left = await self._objects.erase_now(of_all_brokers=True)
-                return _described(left) + await self._partly_deleted(is_reported)
+                return _described(left) + await self._partly_deleted(selection)
             case Step.RELEASE:
                 self._ids.give_up()
                 return []
 
-    async def _clean(self, is_reported: Callable[[str], bool]) -> list[str]:
+    async def _clean(self, selection: TopicSelection) -> list[str]:
         """ORDER: retention and the cleaner see only uploaded records, and only uploaded records leave the WAL."""
         end_lsn = self._appender.durable_lsn
         try:
@@ -139,18 +163,20 @@ class BrokerEraser:
                     await asyncio.sleep(_UPLOAD_PAUSE_S)
         except TimeoutError:
             return [f"the WAL was not uploaded within {_UPLOAD_S_MAX:g} s; see the broker's log"]
-        await self._retention.run_once()
-        problems = await self._hidden_records.erase_now()
-        problems += await self._cleaner.clean_now(is_reported)
+        await self._retention.run_once(selection.has)
+        problems = await self._hidden_records.expire_due()
+        problems += await self._cleaner.clean_now(selection.has)
         await self._wal.erase_now()
         return problems
 
-    async def _partly_deleted(self, is_reported: Callable[[str], bool]) -> list[str]:
-        problems, ends, state = [], await self._objects.partly_deleted(), self._metadata.state
+    async def _partly_deleted(self, selection: TopicSelection) -> list[str]:
+        problems = []
+        ends = await self._objects.partly_deleted()
+        state = self._metadata.state
         for stream_id, end in sorted(ends.items()):
             if (stream := state.streams.get(stream_id)) is None or stream.topic_id in state.trash:
                 continue
-            if is_reported(name := state.stored_topics[stream.topic_id].name):
+            if selection.has(name := state.stored_topics[stream.topic_id].name):
                 problems.append(
                     f"{name}-{stream.partition} starts inside a batch, whose deleted "
                     f"records stay until all records below offset {end} are deleted"

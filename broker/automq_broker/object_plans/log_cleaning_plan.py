@@ -76,7 +76,7 @@ class CleaningPolicy:
     segment_ms: int
     segment_bytes: int
     is_deferred: bool = False
-    """Whether the topic has recently become compacted, so that only the maximum lag or an erasure starts a pass."""
+    """Whether the topic has recently become compacted, so that only the maximum lag starts a pass."""
 
 
 class ForcedPass(NamedTuple):
@@ -141,7 +141,8 @@ def judge(
     younger. `now_ms` may be ahead by `doubt_ms`, which matters only for the minimum lag.
     """
     if policy.is_deferred:
-        config, forced = replace(config, object_age_ms_max=None), forced if forced and forced.is_urgent else None
+        config = replace(config, object_age_ms_max=None)
+        forced = None
     first = bisect_right(stream.ranges, compacted_to, key=lambda span: span.end)
     dirty = [stream.ranges[index] for index in range(first, len(stream.ranges))]
 

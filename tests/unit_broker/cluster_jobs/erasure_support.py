@@ -6,7 +6,6 @@ import uuid
 
 from automq_broker.cluster_jobs.erasure import ClusterErasure
 from automq_broker.contract.admin.erasure import EraseRequest, Erasure
-from automq_broker.engine.erasure import Step
 from automq_broker.kernel.ids import NodeId
 from automq_broker.ports import PeerUnavailable
 from automq_broker.wire.apis.k20013_erase_step import EraseStepRequest, EraseStepResponse
@@ -15,15 +14,14 @@ from fakes.engine.moves_world import one_batch
 from unit_broker.engine.cleaner.cleaner_support import opened
 
 
-async def erase(life: Life, *, excluded: tuple[str, ...] = ()) -> Erasure:
+async def erase(life: Life, *, topics: tuple[str, ...] = (), excluded: tuple[str, ...] = ()) -> Erasure:
     """Run an erasure to its end. Broker 2, if it is registered, does not answer."""
     engine = life.running.engine
 
     async def send(node_id: NodeId, request: EraseStepRequest) -> EraseStepResponse:
         if node_id != engine.node_id:
             raise PeerUnavailable("connection refused")
-        problems = await engine.eraser.poll(request.job_id, Step(request.step), request.excluded_topics)
-        return EraseStepResponse(is_finished=problems is not None, problems=problems or [])
+        return await engine.eraser.poll(request)
 
     erasure = ClusterErasure(
         node_id=engine.node_id,
@@ -36,7 +34,7 @@ async def erase(life: Life, *, excluded: tuple[str, ...] = ()) -> Erasure:
         rng=random.Random(life.rng.random()),
     )
     engine.supervisor.start("erasure", erasure.run())
-    request = EraseRequest(erasure=uuid.UUID(int=1), exclude_topics=excluded)
+    request = EraseRequest(erasure=uuid.UUID(int=1), topics=topics, exclude_topics=excluded)
     async with asyncio.timeout(300):
         while not (answer := await erasure.request(request)).is_finished:
             await asyncio.sleep(0.5)

@@ -52,6 +52,7 @@ async def test_only_the_point_that_has_an_erased_key_delays_the_erasure() -> Non
 
         delayed = await erase(life)
         assert (delayed.points, "keeps deleted records of customers until" in delayed.problems[0]) == ((2,), True)
+        assert (await erase(life, excluded=("customers",))).problems == ()
         await life.control.submit(points.RemovePoint(number=2))
         assert (await erase(life)).problems == ()
         assert [each.number for each in points.with_pinned_objects(life.control.state)] == [1]

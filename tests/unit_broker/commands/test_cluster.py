@@ -435,7 +435,8 @@ def test_erase_fails_with_the_command_for_orphans_that_are_held_back(shell: Shel
     assert (ended.code, "automq cluster sweep-orphans" in " ".join(ended.out.split())) == (DEGRADED, True)
     assert len(bucket.keys("data/")) == ORPHANS + 1
     shell.cluster("sweep-orphans", "--yes")
-    assert shell.cluster("erase", "--wait").code == OK
+    ended = shell.cluster("erase", "--wait", "--topics", "misspelt")
+    assert (ended.code, "No topic matches --topics misspelt." in ended.out) == (OK, True)
 
 
 def test_nothing_to_recover_is_said_in_words(shell: Shell) -> None:

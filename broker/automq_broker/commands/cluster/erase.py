@@ -21,7 +21,7 @@ _ELECTION_S = 60.0
 @click.command(
     epilog="""\b
 Examples:
-  automq cluster erase --wait
+  automq cluster erase --topics customers --wait
 """
 )
 @click.option(
@@ -30,23 +30,20 @@ Examples:
     is_flag=True,
     help="Wait for the result. Exits with status 3, and says why, if deleted records may remain.",
 )
-@click.option(
-    "--exclude-topics",
-    metavar="REGEX",
-    multiple=True,
-    help="Accept the records that matching topics must keep.",
-)
+@click.option("--topics", metavar="REGEX", multiple=True, help="Erase only topics whose whole name matches.")
+@click.option("--exclude-topics", metavar="REGEX", multiple=True, help="Leave matching topics as they are.")
 @client_options
-def erase(client: AdminClient, as_json: bool, is_waiting: bool, exclude_topics: tuple[str, ...]) -> None:
+def erase(
+    client: AdminClient, as_json: bool, is_waiting: bool, topics: tuple[str, ...], exclude_topics: tuple[str, ...]
+) -> None:
     """Erase deleted records from the bucket and the WALs now.
 
-    Brokers otherwise do this within automq.erasure.deadline.ms. The command covers purged topics, records below a
-    partition's start offset, which then cannot be undeleted, and replaced values and expired tombstones of compacted
-    topics. It does not purge the trash or delete restore points, but names the points that keep deleted records.
+    Brokers otherwise do this within automq.erasure.deadline.ms. The command covers purged topics, purged and expired
+    records, and replaced values and expired tombstones of compacted topics. It leaves and names what can still be brought
+    back: the trash, removed records and restore points.
     """
-    request = EraseRequest(erasure=uuid.uuid4())
-    if exclude_topics:  # brokers of earlier releases refuse a request that has this field
-        request = EraseRequest(erasure=request.erasure, exclude_topics=exclude_topics)
+    # SAFETY: `topics` is always sent. A controller of release 0.5.0 then refuses, instead of destroying what can be undone.
+    request = EraseRequest(erasure=uuid.uuid4(), topics=topics, exclude_topics=exclude_topics)
     controller = client.at_controller()
     answer = controller.send_request(admin.ERASE, Erasure, request)
     step, answered_at = "", time.monotonic()
@@ -63,24 +60,26 @@ def erase(client: AdminClient, as_json: bool, is_waiting: bool, exclude_topics: 
         if answer.step not in ("", step):
             step = answer.step
             click.echo(f"{step[0].upper()}{step[1:]} ...", err=True)
-    show(answer, as_json, *_summary(answer, exclude_topics))
+    show(answer, as_json, *_summary(answer, request))
     if answer.is_finished and answer.problems:
         raise SystemExit(DEGRADED)
 
 
-def _summary(answer: Erasure, exclude_topics: tuple[str, ...]) -> list[str]:
+def _summary(answer: Erasure, request: EraseRequest) -> list[str]:
     if not answer.is_finished:
-        lines = ["The erasure has started. Only `automq cluster erase --wait` reports a result."]
-    elif answer.problems:
+        return ["The erasure has started. Only `automq cluster erase --wait` reports a result."]
+    if answer.problems:
         lines = ["Deleted records may remain:", *(f"- {each}" for each in answer.problems)]
     else:
         objects = counted(answer.objects_deleted, "object")
         lines = [f"Deleted records are erased from the bucket and the WALs ({objects} deleted)."]
-        lines.append("Copies in Iceberg tables, backups and other clusters are not checked.")
-        if exclude_topics:
-            lines.append("The excluded topics may keep deleted records.")
-    if answer.trashed_topics:
-        unnamed = answer.trashed_topics - len(answer.trashed_names)
-        names = ", ".join(answer.trashed_names) + (f" and {unnamed} more" if unnamed else "")
-        lines.append(f"Topics in the trash are not erased: {names}. To erase them, run `automq topic purge` first.")
+        if request.topics or request.exclude_topics:
+            lines.append("Topics that were not selected may keep deleted records.")
+        lines.append("Copies in backups, in other clusters and in the tables of former topics are not checked.")
+    if answer.table_topics:
+        lines.append(f"The Iceberg tables of these topics are not checked: {', '.join(answer.table_topics)}.")
+    lines += (
+        f"No topic matches --topics {each}. Check it, unless you have purged the topic."
+        for each in answer.unmatched_patterns
+    )
     return lines

@@ -82,7 +82,7 @@ def _why_nothing(plans: Sequence[RemovedRecords]) -> str:
             f"`{shell_command('automq topic configs', plan.topic)} --set NAME=VALUE`"
         )
     return (
-        "no removed records can be brought back: none were removed in that time, or they were purged, erased or "
+        "no removed records can be brought back: none were removed in that time, or they were purged or "
         "are past their deadline. A restore point or a backup may have them; see `automq topic import --help`"
     )
 

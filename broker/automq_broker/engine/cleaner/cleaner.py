@@ -159,37 +159,43 @@ class Cleaner:
             return 0
         return self._period_ms() + max(0, self._clock.now_ms() - min(waiting))
 
-    async def clean_now(self, is_reported: Callable[[str], bool] = lambda _: True) -> list[str]:
-        """Compact all uploaded records, and describe where replaced values or tombstones remain.
+    async def clean_now(self, is_selected: Callable[[str], bool] = lambda _: True) -> list[str]:
+        """Compact the uploaded records of the selected topics, and describe where replaced values or tombstones remain.
 
-        `is_reported` selects the topics whose configs count as a reason. A failed pass is always described.
+        A topic that has recently become compacted is only described, because that change can still be undone.
         """
         async with self._one_round_at_a_time:
             await self._refresh()
-            if self.progress and not self._config.is_enabled:
-                return ["compacted topics are not cleaned, because log.cleaner.enable is false"]
             forced: list[tuple[CleanerState, ForcedPass]] = []
-            lagging, slicer = set(), TimeSlicer(_CHECKED_AT_ONCE)
+            lagging: set[str] = set()
+            deferred: set[str] = set()
+            slicer = TimeSlicer(_CHECKED_AT_ONCE)
             for progress in list(self.progress.values()):
+                await slicer.spend()
+                if not is_selected(progress.partition.topic):
+                    continue
+                if not self._config.is_enabled:
+                    return ["compacted topics are not cleaned, because log.cleaner.enable is false"]
                 with contextlib.suppress(ClientFault, NotMine):  # deleted or moved meanwhile
+                    if self._finder.policy(progress.partition).is_deferred:
+                        deferred.add(progress.partition.topic)
+                        continue
                     if not await self._force_now(progress):
                         lagging.add(progress.partition.topic)
                     if progress.forced is not None:
                         forced.append((progress, progress.forced))
-                await slicer.spend()
             failed = await self._finish_forced([each for each, _ in forced])
             failed += await self._remove_expiring([each for each in forced if each[0].forced is None])
             kept = {
                 (each.partition.topic, each.partition.index): each.trail
                 for each, demand in forced
                 if each.trail is not None and each.forced is None and each.partition.log.start_offset < demand.end
-                if is_reported(each.partition.topic)
             }
-            too_new = sorted(filter(is_reported, lagging))
             problems = [*map(_why_uncleaned, failed), *unerased.after_passes(kept)]
-            problems += map(unerased.within_min_lag, too_new)
+            problems += map(unerased.within_min_lag, sorted(lagging))
+            problems += map(unerased.newly_compacted, sorted(deferred))
             doubt_ms = self._clock.now_ms() - self._clock.deletion_ms()
-            if doubt_ms > 0 and (too_new or any(trail.unerased_until_ms for trail in kept.values())):
+            if doubt_ms > 0 and (lagging or any(trail.unerased_until_ms for trail in kept.values())):
                 problems.append(unerased.late_deletions(doubt_ms))
             return problems
 

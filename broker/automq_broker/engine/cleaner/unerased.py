@@ -14,6 +14,14 @@ def within_min_lag(topic: str) -> str:
     return f"{topic} may keep replaced values and tombstones for min.compaction.lag.ms; wait, or lower that config"
 
 
+def newly_compacted(topic: str) -> str:
+    """Return the problem of a topic whose change to compaction can still be undone."""
+    return (
+        f"{topic} keeps its replaced values, because it has recently become compacted. "
+        f"To give them up, run `automq topic purge {topic} --removed`"
+    )
+
+
 def late_deletions(doubt_ms: int) -> str:
     """Return why data stays beyond the time that its topic's configs give. `doubt_ms` is the lag of `Clock.deletion_ms`."""
     return (

@@ -129,8 +129,8 @@ class Retention:
             await asyncio.sleep(self._config.retention_interval_s * self._rng.uniform(0.8, 1.2))
             await self.run_once()
 
-    async def run_once(self) -> int:
-        """Check every open partition once, and return how many start offsets advanced."""
+    async def run_once(self, is_selected: Callable[[str], bool] = lambda _: True) -> int:
+        """Check every open partition of the selected topics once, and return how many start offsets advanced."""
         moved = 0
         due: list[_Due] = []
         self._age_reads.clear()
@@ -140,7 +140,8 @@ class Retention:
         partitions = sorted(self._open_partitions.by_stream.values(), key=lambda each: turns.get(each.stream_id, -1))
         slicer = TimeSlicer(_CHECKED_AT_ONCE)
         for partition in partitions:
-            due += filter(None, (self._find_expired(partition, rule) for rule in self._rules(partition)))
+            if is_selected(partition.topic):
+                due += filter(None, (self._find_expired(partition, rule) for rule in self._rules(partition)))
             if len(due) >= _STARTS_AT_ONCE:
                 moved += await self._move(due)
                 due = []

@@ -79,36 +79,35 @@ class HiddenRecords:
                 async with asyncio.timeout(_IDLE_S if self._open_partitions.with_hidden else None):
                     await has_changed.wait()
             has_changed.clear()
-            # SAFETY: a broker that was isolated or paused may have a stale erasure deadline.
-            if await run_sliced(self._expiries(self._is_due)):
-                with contextlib.suppress(Retry):  # the next round tries again
-                    await self._metadata.submit(CATCH_UP)
-                    await self._expire(self._is_due)
+            with contextlib.suppress(Retry):  # the next round tries again
+                await self.expire_due()
             await asyncio.sleep(_PAUSE_S)
 
-    async def erase_now(self) -> list[str]:
-        """Delete all hidden records of the partitions that are served here, and describe those that remain."""
-        return await self._expire(lambda _: True)
+    async def expire_due(self) -> list[str]:
+        """Delete the hidden records that were purged or are past their deadline, and describe the failures."""
+        if not await run_sliced(self._expiries()):
+            return []
+        # SAFETY: a broker that was isolated or paused may have a stale erasure deadline.
+        await self._metadata.submit(CATCH_UP)
+        due = await run_sliced(self._expiries())
+        problems = []
+        for first in range(0, len(due), _EXPIRIES_AT_ONCE):
+            problems += await run_each(self._expire_one(*each) for each in due[first : first + _EXPIRIES_AT_ONCE])
+        return list(filter(None, problems))
 
     def _is_due(self, step: Step) -> bool:
         """SAFETY: what a restore or a rescue has brought back waits for the release of its hold, however old it is."""
         is_held = step.since_ms < restored.held_since_ms(self._metadata.state).get(Hold.RETENTION, 0)
         return step.until_ms == hidden.PURGED or (not is_held and self.deadline_ms(step) <= self._clock.deletion_ms())
 
-    async def _expire(self, is_due: Callable[[Step], bool]) -> list[str]:
-        due, problems = await run_sliced(self._expiries(is_due)), []
-        for first in range(0, len(due), _EXPIRIES_AT_ONCE):
-            problems += await run_each(self._expire_one(*each) for each in due[first : first + _EXPIRIES_AT_ONCE])
-        return list(filter(None, problems))
-
-    def _expiries(self, is_due: Callable[[Step], bool]) -> Steps[list[_Expiry]]:
+    def _expiries(self) -> Steps[list[_Expiry]]:
         found = []
         for partition in list(self._open_partitions.with_hidden.values()):
             state = self._metadata.state
             stream = state.streams.get(partition.stream_id) if partition.is_open else None
             steps = () if stream is None else hidden.steps_of(state, stream)
             # A due step takes the earlier ones with it. They have later deadlines only if the trash's time was lowered.
-            if end := max((step.offset for step in steps if is_due(step)), default=0):
+            if end := max((step.offset for step in steps if self._is_due(step)), default=0):
                 command = hidden.ExpireHidden(
                     stream_id=partition.stream_id,
                     start_offset=Offset(end),

@@ -5,7 +5,7 @@ from automq_broker.wire.schema import Array, Field, Message, NEW, NewDefault, Sc
 
 
 class EraseStepRequest(Message):
-    __slots__ = ("job_id", "step", "excluded_topics")
+    __slots__ = ("job_id", "step", "excluded_topics", "topics")
 
     def __init__(
         self,
@@ -13,10 +13,12 @@ class EraseStepRequest(Message):
         job_id: int = 0,
         step: int = 0,
         excluded_topics: list[str] = NEW,
+        topics: list[str] = NEW,
     ) -> None:
         self.job_id = job_id
         self.step = step
         self.excluded_topics = [] if excluded_topics is NEW else excluded_topics
+        self.topics = [] if topics is NEW else topics
 
     SCHEMA = Schema(
         flexible="0+",
@@ -25,6 +27,7 @@ class EraseStepRequest(Message):
             Field("job_id", "int64", "0+", 0),
             Field("step", "int8", "0+", 0),
             Field("excluded_topics", Array("string"), "0+", NewDefault(list), tag=0, tagged="0+"),
+            Field("topics", Array("string"), "0+", NewDefault(list), tag=1, tagged="0+"),
         ),
     )
 

@@ -269,7 +269,7 @@ def test_the_cleaner_keeps_hidden_records():
         assert await read(partition) == {0: (b"a", b"1"), 1: (b"b", b"1"), 3: (b"c", b"2")}
 
 
-@pytest.mark.parametrize("ending", ["time", "lag", "erasure", "purge", "was empty"])
+@pytest.mark.parametrize("ending", ["time", "lag", "purge", "was empty"])
 def test_a_topic_with_records_that_becomes_compacted_waits(ending):
     @play(SMALL)
     async def _(life):
@@ -289,8 +289,6 @@ def test_a_topic_with_records_that_becomes_compacted_waits(ending):
                 await asyncio.sleep(TRASH_S)
             case "lag":
                 await configure(life, max_compaction_lag_ms="1000")
-            case "erasure":
-                assert await cleaner.clean_now() == []
             case "purge":
                 await life.control.submit(hidden.PurgeHidden(topic_id=partition.topic_id, now_ms=LoopClock().now_ms()))
         await cleaner.run_once()
