@@ -20,15 +20,13 @@ LISTENERS = [
 ]
 
 
-def test_the_deprecated_version_neither_creates_an_open_cluster_nor_opens_a_stored_one(
+def test_the_old_version_is_not_served_and_no_patch_opens_a_stored_cluster(
     kubectl: Kubectl, secure_manifest: Manifest
 ) -> None:
     paused = merged(dict(secure_manifest), {"spec": {"paused": True}})
-    deprecated = paused | {"apiVersion": "automq.io/v1alpha1"}
-    with pytest.raises(KubectlError, match="would have no ACLs"):
-        kubectl.apply(deprecated)
+    with pytest.raises(KubectlError, match="no matches for kind"):
+        kubectl.apply(paused | {"apiVersion": "automq.io/v1alpha1"})
     kubectl.apply(paused)
-    kubectl.apply(deprecated)
     with pytest.raises(KubectlError, match="would have no ACLs"):
         kubectl.patch("amq", "orders", {"spec": {"security": {"authorization": None}}})
     spec = kubectl.get("amq", "orders")["spec"]

@@ -1,4 +1,4 @@
-"""The upgrade from the last release's charts and images, its rollback and its last step lock no client out."""
+"""The upgrade from release 0.5.0's charts and images, its rollback and its last step lock no client out."""
 
 import time
 from collections.abc import Callable
@@ -28,7 +28,7 @@ RATE = 100.0
 
 @pytest.fixture
 def last_release(machines: None, tmp_path: Path) -> Release:  # noqa: ARG001
-    """The last release, built from the git history, with its images on the nodes."""
+    """Release 0.5.0, built from the git history, with its images on the nodes."""
     source = tmp_path / LAST_RELEASE
     source.mkdir()
     unpack(LAST_RELEASE, source)

@@ -17,8 +17,8 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "operator"))
 
 from automq_operator.spec import (  # noqa: E402
-    DEPRECATED_VERSION,
     GROUP,
+    STORED_VERSION,
     VERSION,
     AutoMQClusterSpec,
     AutoMQLinkSpec,
@@ -225,25 +225,45 @@ def definition(resource: Resource) -> dict[str, Any]:
             },
             "versions": [
                 {
-                    "name": version,
+                    "name": STORED_VERSION,
+                    "served": False,
+                    "storage": False,
+                    "schema": {"openAPIV3Schema": stored_schema(resource)},
+                },
+                {
+                    "name": VERSION,
                     "served": True,
-                    "storage": version == VERSION,
-                    **({"deprecated": True} if version == DEPRECATED_VERSION else {}),
-                    "schema": {"openAPIV3Schema": resource_schema(resource, version)},
+                    "storage": True,
+                    "schema": {"openAPIV3Schema": resource_schema(resource)},
                     "subresources": {"status": {}} | ({"scale": resource.scale} if resource.scale else {}),
                     "additionalPrinterColumns": [
                         {"name": name, "type": kind, "jsonPath": path, "priority": priority}
                         for name, kind, path, priority in resource.columns
                     ],
-                }
-                for version in (DEPRECATED_VERSION, VERSION)
+                },
             ],
         },
     }
 
 
+def stored_schema(resource: Resource) -> dict[str, Any]:
+    """Return the schema with which the API server reads a resource that is still stored in STORED_VERSION.
+
+    SAFETY: it keeps every field. A cluster keeps its open defaults too, or its next write would lock its clients out.
+    """
+    whole = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
+    if resource is not CLUSTER:
+        return whole
+    fields = structural(resource.spec.model_json_schema(by_alias=True))["properties"]
+    defaults = {
+        "listeners": {"type": "array", "items": whole, "default": fields["listeners"]["default"]},
+        "security": whole | {"default": fields["security"]["default"]},
+    }
+    return whole | {"properties": {"spec": whole | {"properties": defaults}}}
+
+
 def dumped(crd: dict[str, Any]) -> str:
-    """Return a CRD as YAML. The round trip through JSON keeps parts that the versions share from becoming YAML anchors."""
+    """Return a CRD as YAML. The round trip through JSON keeps repeated parts from becoming YAML anchors."""
     return HEADER + yaml.safe_dump(json.loads(json.dumps(crd)), sort_keys=False, width=120)
 
 
@@ -298,10 +318,10 @@ def without_defaults(schema: Any) -> Any:
     return {key: without_defaults(each) for key, each in kept.items() if not key.startswith("x-kubernetes-")}
 
 
-def resource_schema(resource: Resource, version: str) -> dict[str, Any]:
+def resource_schema(resource: Resource) -> dict[str, Any]:
     """Return the structural schema of the whole resource."""
     spec = structural(resource.spec.model_json_schema(by_alias=True))
-    if resource is CLUSTER and version == VERSION:
+    if resource is CLUSTER:
         for name, default in secure_defaults().items():
             spec["properties"][name]["default"] = default
     return {
@@ -381,7 +401,7 @@ PAGE = """# {kind}
 
 def page(resource: Resource) -> str:
     """Return the text of a resource's reference page."""
-    schema = resource_schema(resource, VERSION)["properties"]
+    schema = resource_schema(resource)["properties"]
     parts = [PAGE.format(kind=resource.kind, short=resource.short), resource.page]
     for title, name in (("Desired state", "spec"), ("Observed state", "status")):
         parts.append(f"\n## {title}: {name}\n\n| Field | Type | Description |\n|---|---|---|\n")

@@ -1,7 +1,4 @@
-"""Copy the version from pyproject.toml into both charts. With --check, only compare.
-
-The Makefile, the operator and the commands read that version directly.
-"""
+"""Copy the version from pyproject.toml into the package and both charts. With --check, only compare."""
 
 import re
 import sys
@@ -9,34 +6,19 @@ import tomllib
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-
-
-def chart_version(release: str) -> str:
-    """Return the chart version of a release, which is its own number after 0.3.0.
-
-    The charts of 0.3.0 have version 0.4.0, and Helm repositories and Flux need a higher version for a changed chart.
-    """
-    if release == "0.3.0":
-        return "0.4.0"
-    if tuple(map(int, release.split("."))) <= (0, 4, 0):
-        sys.exit(f"the charts are already at version 0.4.0, so release 0.5.0 instead of {release}")
-    return release
-
-
-def with_versions(chart: str, release: str) -> str:
-    """Return the text of a Chart.yaml with the versions of this release."""
-    chart = re.sub(r"(?m)^version: .*$", f"version: {chart_version(release)}", chart)
-    return re.sub(r"(?m)^appVersion: .*$", f"appVersion: {release}", chart)
+_MODULE = ROOT / "broker/automq_broker/contract/release.py"
+_VERSION = re.compile(r'(?m)^(version: |appVersion: |NUMBER: Final = ")[^"\n]*')
 
 
 def main() -> int:
-    """Write the versions. With --check, return 1 if a chart has other versions."""
+    """Write the version. With --check, return 1 if a file has another one."""
     release = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
-    wanted = {path: with_versions(path.read_text(), release) for path in sorted(ROOT.glob("charts/*/Chart.yaml"))}
+    paths = [_MODULE, *sorted(ROOT.glob("charts/*/Chart.yaml"))]
+    wanted = {path: _VERSION.sub(rf"\g<1>{release}", path.read_text()) for path in paths}
     stale = [path for path, text in wanted.items() if path.read_text() != text]
     if "--check" in sys.argv[1:]:
         for path in stale:
-            print(f"{path.relative_to(ROOT)} does not have the versions of release {release}", file=sys.stderr)
+            print(f"{path.relative_to(ROOT)} does not have the version {release}", file=sys.stderr)
         return 1 if stale else 0
     for path in stale:
         path.write_text(wanted[path])

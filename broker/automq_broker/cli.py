@@ -21,6 +21,7 @@ from automq_broker import commands as own
 from automq_broker.adapters.process.nonblocking_output import install_nonblocking_output, wait_for_last_errors
 from automq_broker.commands.common.kafka_client import NEVER_DESTROYED
 from automq_broker.commands.common.suggestions import similar_command, usage_hint
+from automq_broker.contract import release
 from automq_broker.contract.lazy_command import LazyCommand
 from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import AutomqError, Bug
@@ -99,7 +100,7 @@ Examples:
   automq COMMAND --help        show the help of one command
 """,
 )
-@click.version_option(package_name="automq", prog_name="automq")
+@click.version_option(release.NUMBER, prog_name="automq")
 def automq() -> None:
     """Run and manage a Kafka-compatible broker that stores its data in S3."""
     if click.get_current_context().invoked_subcommand in _SERVING:

@@ -3,8 +3,8 @@ name: automq-operator
 description: Kubernetes operator for Kafka-compatible clusters (AutoMQCluster) that store their data in S3
 type: application
 # Both versions come from pyproject.toml: tools/generate_versions.py, which `make docs` runs.
-version: 0.4.0
-appVersion: 0.3.0
+version: 0.6.0
+appVersion: 0.6.0
 # Needed for ReadWriteOncePod PVCs, StatefulSet start ordinals, ValidatingAdmissionPolicy and unhealthyPodEvictionPolicy.
 kubeVersion: ">=1.30.0-0"
 keywords: [kafka, automq, streaming, operator, s3]

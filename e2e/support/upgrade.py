@@ -1,4 +1,4 @@
-"""The last release, and the steps of docs/operate/upgrade.md that take its operator and the cluster `orders` to this one."""
+"""Release 0.5.0, and the steps of docs/operate/upgrade.md that take its operator and the cluster `orders` to this one."""
 
 import json
 import time
@@ -35,7 +35,7 @@ class Upgrade:
         self._old = old
 
     def install(self, values: Values) -> None:
-        """Install the last release's operator, and a cluster with these values. It gets the operator's default image."""
+        """Install release 0.5.0's operator, and a cluster with these values. It gets the operator's default image."""
         old = replace(self._platform, broker_image=self._old.broker_image, operator_image=self._old.operator_image)
         settings = operator_values(old, str(self._kubectl.namespace)) | {"replicas": 1}
         self._kubectl.run("delete", "crd", "automqclusters.automq.io", "--ignore-not-found", seconds=60)

@@ -394,7 +394,7 @@ async def drain(brokers: Changes, answering: Sequence[int], node_id: int, *, is_
     Raises NoAnswerError or RefusedError.
     """
     request = admin.DrainRequest(node_id=node_id, by=_OPERATOR)
-    if is_permanent:  # older brokers refuse the field, even if it is false
+    if is_permanent:  # release 0.5.0 refuses the field, even if it is false
         request = request.model_copy(update={"is_permanent": True})
     await brokers.change(answering, admin.DRAIN, admin.Drained, request)
 

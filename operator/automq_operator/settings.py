@@ -4,9 +4,9 @@ The settings come only from environment variables, which the Helm chart sets.
 """
 
 from collections.abc import Mapping
-from importlib import metadata
 from typing import Final
 
+from automq_broker.contract import release
 from pydantic import BaseModel, ConfigDict, Field, Json
 
 from automq_operator import names
@@ -32,7 +32,7 @@ class Settings(BaseModel):
     """Comma-separated additional namespaces in which only AutoMQTopics and AutoMQUsers are watched."""
     image_repository: str = names.LOADED_IMAGE
     """The broker image without its tag."""
-    version: str = metadata.version("automq")
+    version: str = release.NUMBER
     """The broker image tag for resources that specify none."""
     tables_image: str = ""
     """The table worker's image for resources that specify none. If empty, it follows from the broker image."""

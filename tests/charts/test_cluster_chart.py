@@ -206,7 +206,7 @@ def test_an_open_cluster_needs_values_that_say_so_and_gets_a_warning(tmp_path: P
 )
 def test_an_upgrade_stops_and_names_the_values_that_keep_a_cluster_as_it_is(given, missing, tmp_path, monkeypatch):
     resource = {"apiVersion": "automq.io/v1alpha1", "kind": "AutoMQCluster", "metadata": {"name": "orders"}}
-    live = with_defaults(resource | {"spec": BUCKET | given}) | {"apiVersion": "automq.io/v1alpha2"}
+    live = with_defaults(with_defaults(resource | {"spec": BUCKET | given}) | {"apiVersion": "automq.io/v1alpha2"})
     with pytest.raises(RenderError, match="add these values") as refused:
         upgraded(live, BUCKET | given, tmp_path, monkeypatch)
     named = json.loads(str(refused.value).partition("add these values: ")[2].splitlines()[0])

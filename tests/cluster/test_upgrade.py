@@ -1,4 +1,4 @@
-"""A cluster of the last release is upgraded, rolled back and upgraded again, one broker at a time and under load.
+"""A cluster of release 0.5.0 is upgraded, rolled back and upgraded again, one broker at a time and under load.
 
 All topics have three replicas and `min.insync.replicas=2`, so old and new brokers follow each other.
 """
@@ -24,12 +24,12 @@ from fakes.processes import forked
 from fakes.processes.brokers import cluster_processes
 from fakes.processes.child_process import wait_until
 from fakes.processes.link_admin import token_settings
-from fakes.processes.releases import LAST_RELEASE, sources_of
+from fakes.processes.releases import COMMITS, LAST_RELEASE, sources_of
 from process.load import produce
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 
-BEFORE_COPIES = "304ba549"
+BEFORE_COPIES = COMMITS["0.4.0"]
 """A cluster that this release created stays at level 1 of durability.version until an upgrade is finished."""
 PROMISED = {"replicas": 3, "config": {"min.insync.replicas": "2"}}
 RECORDS_PER_S = 300
@@ -169,7 +169,7 @@ def test_clients_see_one_log_through_an_upgrade_and_a_rollback(tmp_path, setting
             cluster.restart(third, cluster.new)
             cluster.topic_command("delete", "deleted", "--yes")
 
-            # The last release must also recover a WAL that this one wrote
+            # Release 0.5.0 must also recover a WAL that this one wrote
             cluster.restart(first, cluster.old, is_killed=True)
             for each in (second, third):
                 cluster.restart(each, cluster.old)

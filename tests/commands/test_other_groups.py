@@ -164,7 +164,7 @@ def test_offsets_outside_the_log_and_missing_ones_are_shown_as_such(
         deleted.result(60)
     if lacking == "login":
         monkeypatch.setattr("automq_broker.commands.group.non_consumer_groups.login_of", unsupported)
-    elif lacking:  # Kafka and release 304ba549 take them for invalid topic names
+    elif lacking:  # Kafka takes them for invalid topic names
         for name in ("GROUPS", "LOGS", "GROUP"):
             monkeypatch.setattr(lag_resource, name, "unknown:")
     shown = said("describe", group)

@@ -9,20 +9,16 @@ from fakes.processes import forked
 from fakes.processes.brokers import cluster_processes
 from fakes.processes.child_process import wait_until
 from fakes.processes.link_admin import token_settings
-from fakes.processes.releases import sources_of
+from fakes.processes.releases import COMMITS, sources_of
 from process.load import produce
 from process.refusals import refusal
 
 pytestmark = pytest.mark.thorough
 
-TOO_OLD = "d6817e79"
-WITHOUT_REQUIRED_LEVELS = "304ba549"
-"""The release that supports the required levels, but does not store them by itself."""
-
 
 def environment_of(release, directory):
     (directory / release).mkdir()
-    return {"PYTHONPATH": str(sources_of(release, directory / release))}
+    return {"PYTHONPATH": str(sources_of(COMMITS[release], directory / release))}
 
 
 def brokers_of(directory, count, stack):
@@ -44,7 +40,7 @@ def delete_and_restore(broker):
 
 
 def test_it_refuses_to_join_release_0_3_0_and_opens_its_data_after_a_crash(tmp_path, capsys):
-    too_old = environment_of(TOO_OLD, tmp_path)
+    too_old = environment_of("0.3.0", tmp_path)
     with ExitStack() as stack:
         first, second = brokers_of(tmp_path, 2, stack)
         start(first, too_old)
@@ -52,7 +48,7 @@ def test_it_refuses_to_join_release_0_3_0_and_opens_its_data_after_a_crash(tmp_p
         assert produce(first.bootstrap, "orders", [b"kept"]) == [b"kept"]
 
         second.environment = forked.NOT_FORKED
-        assert "broker 1 runs a release that is too old" in refusal(second)
+        assert "broker 1 runs a release before 0.5.0" in refusal(second)
         start(second, too_old)  # the attempt has changed nothing
 
         first.kill()
@@ -76,15 +72,9 @@ def test_it_refuses_to_join_release_0_3_0_and_opens_its_data_after_a_crash(tmp_p
         assert "finish-upgrade" not in manage("cluster", "status")
 
 
-def test_the_first_upgraded_broker_turns_the_trash_on_at_a_controller_of_304ba549(tmp_path):
-    earlier = environment_of(WITHOUT_REQUIRED_LEVELS, tmp_path)
+def test_it_refuses_to_join_release_0_4_0(tmp_path):
     with ExitStack() as stack:
-        controller, follower, upgraded = brokers_of(tmp_path, 3, stack)
-        start(controller, environment_of(TOO_OLD, tmp_path))
-        create_topic(controller.bootstrap, "orders")
-        assert produce(controller.bootstrap, "orders", [b"kept"]) == [b"kept"]
-        controller.stop()
-        start(controller, earlier)
-        start(follower, earlier)
-        start(upgraded, forked.NOT_FORKED)
-        delete_and_restore(controller)
+        old, new = brokers_of(tmp_path, 2, stack)
+        start(old, environment_of("0.4.0", tmp_path))
+        new.environment = forked.NOT_FORKED
+        assert "broker 1 runs a release before 0.5.0" in refusal(new)

@@ -57,7 +57,7 @@ REVISIONS = {
     "log_in_bucket": "54a58a0a1b",
     "block": "21967b158d",
 }
-"""The revisions that the operator of the last release gives these clusters without TLS between brokers."""
+"""The revisions that the operator of release 0.5.0 gives these clusters without TLS between brokers."""
 REVISIONS_WITH_TLS = {
     "full": "c0b7b2d9d2",
     "own_authority": "037e6344cb",

@@ -1,4 +1,4 @@
-"""No cluster is open unless its spec says so, in either API version, and stored clusters keep their meaning."""
+"""No cluster is open unless its spec says so, and stored clusters keep their meaning."""
 
 import json
 
@@ -9,7 +9,6 @@ from automq_operator.spec import AutoMQClusterSpec
 from fakes.kubernetes.admission import admit, definition, with_defaults
 from unit_operator.kubernetes.cluster.support import running
 
-VERSIONS = ("v1alpha1", "v1alpha2")
 PLAIN = {"name": "plain"}
 SCRAM = {"name": "scram", "tls": True, "authentication": ["ScramSha512"]}
 OUTSIDE = {"name": "outside", "type": "LoadBalancer"}
@@ -31,11 +30,11 @@ def refusals(given, old=None):
 
 
 @pytest.mark.parametrize("kind", [kube.CLUSTER, *kube.ENTITY_KINDS], ids=lambda each: each.kind)
-def test_the_operator_uses_the_storage_version_and_the_other_one_is_deprecated(kind):
+def test_the_operator_uses_the_storage_version_and_the_other_one_is_not_served(kind):
     versions = definition(kind.kind)["spec"]["versions"]
-    assert [(each["name"], each["served"], each["storage"], each.get("deprecated")) for each in versions] == [
-        ("v1alpha1", True, False, True),
-        ("v1alpha2", True, True, None),
+    assert [(each["name"], each["served"], each["storage"]) for each in versions] == [
+        ("v1alpha1", False, False),
+        ("v1alpha2", True, True),
     ]
     assert kind.api_version == "automq.io/v1alpha2"
 
@@ -49,17 +48,19 @@ def test_a_new_cluster_has_tls_a_login_and_acls():
     assert AutoMQClusterSpec.model_validate(resource_of(json.dumps(resource()).encode())["spec"]) == spec
 
 
-def test_the_open_defaults_of_the_deprecated_version_are_refused_in_a_new_cluster():
-    assert "would have no ACLs" in refusals(resource("v1alpha1"))
+def test_a_cluster_that_is_stored_in_the_old_version_stays_open():
+    read = with_defaults(resource("v1alpha1")) | {"apiVersion": "automq.io/v1alpha2"}
+    written = AutoMQClusterSpec.model_validate(with_defaults(read)["spec"])
+    assert [(each.name, each.tls) for each in written.listeners] == [("plain", False)]
+    assert written.security.authorization is None
 
 
-@pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("security", [{}, {"tls": {"issuerRef": {"name": "ca"}}}, {"adminNamespaces": ["monitoring"]}])
-def test_no_other_field_of_security_turns_acls_off(version, security):
-    changed = resource(version, listeners=[PLAIN], security=security)
+def test_no_other_field_of_security_turns_acls_off(security):
+    changed = resource(listeners=[PLAIN], security=security)
     assert "would have no ACLs" in refusals(changed)
     assert "would have no ACLs" in refusals(changed, resource())
-    assert refusals(resource(version, listeners=[PLAIN], security=security | {"disableAuthorization": True})) == ""
+    assert refusals(resource(listeners=[PLAIN], security=security | {"disableAuthorization": True})) == ""
 
 
 def test_no_other_field_of_security_turns_tls_off():
@@ -74,7 +75,6 @@ def test_contradictory_authorization_is_refused(security, refusal):
     assert refusal in refusals(resource(security=security))
 
 
-@pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize(
     ("fields", "is_admitted"),
     [
@@ -85,14 +85,13 @@ def test_contradictory_authorization_is_refused(security, refusal):
         ({"tls": True, "clientAuthentication": "Tls"}, True),
     ],
 )
-def test_an_external_listener_needs_a_login_or_an_explicit_field(version, fields, is_admitted):
+def test_an_external_listener_needs_a_login_or_an_explicit_field(fields, is_admitted):
     for before in (None, [PLAIN], [OUTSIDE | {"type": "Internal"}], [OUTSIDE | {"authentication": ["ScramSha512"]}]):
         old = before and resource(listeners=before, security=ACLS)
-        found = refusals(resource(version, listeners=[OUTSIDE | fields], security=ACLS), old)
+        found = refusals(resource(listeners=[OUTSIDE | fields], security=ACLS), old)
         assert found == "" if is_admitted else "an external listener needs" in found
 
 
-@pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize(
     "old",
     [
@@ -104,14 +103,14 @@ def test_an_external_listener_needs_a_login_or_an_explicit_field(version, fields
     ],
     ids=["open", "a login without ACLs", "an anonymous external listener", "only a certificate", "secure"],
 )
-def test_a_stored_cluster_keeps_its_meaning_and_can_be_changed_in_either_version(old, version):
-    stored = with_defaults(old)
+def test_a_stored_cluster_keeps_its_meaning_and_can_be_changed(old):
+    stored = with_defaults(with_defaults(old) | {"apiVersion": "automq.io/v1alpha2"})
     spec = stored["spec"] | {"paused": True}
-    changed, problems = admit(stored | {"apiVersion": f"automq.io/{version}", "spec": spec}, stored)
+    changed, problems = admit(stored | {"spec": spec}, stored)
     assert (changed["spec"], problems) == (spec, [])
 
 
-def test_objects_that_name_their_owner_in_the_deprecated_version_are_kept(monkeypatch):
+def test_objects_that_name_their_owner_in_the_old_version_are_kept(monkeypatch):
     def uids():
         kinds = ("StatefulSet", "Pod", "PersistentVolumeClaim", "Service")
         return {each["metadata"]["uid"] for kind in kinds for each in world.api.of(kind)}

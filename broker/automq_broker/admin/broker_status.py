@@ -10,13 +10,11 @@ goes for coordinator partitions that cannot be loaded: everything else is served
 
 import dataclasses
 from collections.abc import Callable, Iterator, Mapping
-from functools import cache
-from importlib.metadata import version
 from typing import Any, NamedTuple, Protocol
 
 from automq_broker import compiled
 from automq_broker.admin.broker_samples import NetworkServer
-from automq_broker.contract import metrics, readiness
+from automq_broker.contract import metrics, readiness, release
 from automq_broker.contract.metrics import Sample
 from automq_broker.controller.balancing.balancer import Balancer
 from automq_broker.controller.balancing.decision_log import DecisionLog
@@ -90,7 +88,7 @@ class BrokerStatus:
     def samples(self) -> Iterator[Sample]:
         """Yield the readiness and the version."""
         yield Sample(metrics.READY, int(self.why_not_ready() is None))
-        yield Sample(metrics.BUILD_INFO, 1, (_release(),))
+        yield Sample(metrics.BUILD_INFO, 1, (release.NUMBER,))
 
     def why_not_ready(self) -> str | None:
         """Return the reason for which /readyz fails, or None."""
@@ -180,9 +178,3 @@ def _memory(broker: ServingBroker) -> Mapping[str, Any]:
         "queued.max.request.bytes": (server.in_flight_limit_bytes, server.in_flight_bytes),
     }
     return {name: {"budget_bytes": budget, "used_bytes": now} for name, (budget, now) in used.items()}
-
-
-@cache
-def _release() -> str:
-    """Return the installed version. COST: the lookup reads and parses a file."""
-    return version("automq")

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 from automq_broker.cluster_jobs.restore_holds import restored_from
-from automq_broker.contract import admin
-from automq_broker.contract.admin.views import IMPACT_VIEW
+from automq_broker.contract import admin, release
+from automq_broker.contract.admin.views import CAPABILITIES
 from automq_broker.contract.durability import WalKind
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import NodeId
@@ -93,6 +93,7 @@ def cluster(state: State, answered_by: int, controller: admin.Controller) -> adm
     return admin.Cluster(
         cluster_id=state.cluster_id,
         answered_by=answered_by,
+        release=release.NUMBER,
         controller=controller,
         brokers={
             admin.BrokerStatus(status.name): statuses.count(status) for status in NodeStatus if status in statuses
@@ -112,17 +113,7 @@ def cluster(state: State, answered_by: int, controller: admin.Controller) -> adm
         features_off=features.still_off(state),
         configs=dict(state.configs(ResourceType.BROKER, "")),
         managed_configs=tuple(sorted(MANAGED_CONFIGS.read(state))),
-        capabilities=(
-            admin.RELAY,
-            admin.ZONE_MAP,
-            admin.FAILOVER_REPORTS,
-            admin.DURABILITY,
-            admin.POLICIES,
-            admin.TOPIC_TRASH,
-            admin.SCHEMA_REGISTRY,
-            admin.OPTIONAL_TLS,
-            IMPACT_VIEW,
-        ),
+        capabilities=CAPABILITIES,
         durability=durability_status.of_cluster(state),
         restored_from=restored_from(state),
         holds=restored.holds(state),

@@ -75,10 +75,9 @@ class ClusterCost:
     async def _query_one(self, node_id: NodeId, window_ms: int) -> DescribeUsageResponse | None:
         try:
             async with asyncio.timeout(_TIMEOUT_S):
-                response = await self._send_request(node_id, DescribeUsageRequest(window_ms=window_ms))
+                return await self._send_request(node_id, DescribeUsageRequest(window_ms=window_ms))
         except (PeerUnavailable, PeerDenied, TimeoutError):
             return None
-        return response if response.has_named_traffic else None  # release 304ba549 counts no prefixes or users
 
     async def _stored(self) -> tuple[Counter[str], int]:
         """Return the stored bytes by topic, and those of the trash. This sums every range, so it works in slices."""

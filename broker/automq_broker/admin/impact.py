@@ -95,7 +95,7 @@ class ClusterImpact:
         return await run_sliced(cluster_views.not_open_on(self.metadata.state, self._active()), Priority.URGENT)
 
     async def _query(self, node_id: NodeId) -> Report | None:
-        """Return a peer's `own_groups`, or None if it does not respond. The report of release 304ba549 is empty."""
+        """Return a peer's `own_groups`, or None if it does not respond."""
         if self.query_peer is None:
             return None
         try:
@@ -103,7 +103,8 @@ class ClusterImpact:
                 response = await self.query_peer(node_id, DescribeActivityRequest(subject=WAITING_GROUPS))
         except (PeerUnavailable, PeerDenied, TimeoutError):
             return None
-        return json.loads(bytes(response.report)) or {}
+        report: Report = json.loads(bytes(response.report))
+        return report
 
     async def _groups_in(self, offline: Offline) -> Report:
         is_loading = any(self.groups.load_errors().values())

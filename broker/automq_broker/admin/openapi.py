@@ -5,12 +5,11 @@ It is built from the models and the table of calls in `contract`.
 Source: OpenAPI 3.1.
 """
 
-from importlib.metadata import version
 from typing import Any
 
 from pydantic.json_schema import models_json_schema
 
-from automq_broker.contract import admin
+from automq_broker.contract import admin, release
 
 _SCHEMAS = "#/components/schemas/"
 _PROBLEMS = {
@@ -31,7 +30,7 @@ def description() -> dict[str, Any]:
         "openapi": "3.1.0",
         "info": {
             "title": "AutoMQ admin API",
-            "version": version("automq"),
+            "version": release.NUMBER,
             "description": (admin.__doc__ or "").strip(),
         },
         "security": [{"token": []}],

@@ -145,7 +145,7 @@ class UsageMeter:
             bytes_in=total.total.bytes_in,
             bytes_out=total.total.bytes_out,
             copied_bytes=total.total.copied,
-            has_named_traffic=True,
+            has_named_traffic=True,  # without it, a broker of release 0.5.0 ignores the response
             puts=after.puts - before.puts,
             gets=after.gets - before.gets,
             wal_puts=after.wal_puts - before.wal_puts,

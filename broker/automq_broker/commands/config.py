@@ -29,9 +29,6 @@ Examples:
 @click.option("--changed", is_flag=True, help="Show only settings that are set explicitly.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @click.option("--no-check", is_flag=True, help="Do not check URIs and files, for settings of another host.")
-@click.option(
-    "--check-buckets", is_flag=True, expose_value=False, help="No effect: bucket URIs are checked by default."
-)
 @settings_options_for_new_data
 def command(settings: Settings, patterns: tuple[str, ...], changed: bool, as_json: bool, no_check: bool) -> None:
     """Show the broker's settings and their sources.

@@ -11,7 +11,7 @@ from automq_broker.wire.apis.k32_describe_configs import DescribeConfigsRequest,
 
 
 async def gaps_of(client: Client, topics: Iterable[str]) -> dict[TopicPartition, Gaps]:
-    """Return the gaps of these topics. A topic has none if the broker answers with an error, as release 304ba549 does."""
+    """Return the gaps of these topics. A topic has none if the broker answers with an error."""
     found, slicer = {}, TimeSlicer()
     for topic in sorted(set(topics)):
         resource = DescribeConfigsResource(resource_type=ResourceType.TOPIC, resource_name=PREFIX + topic)

@@ -130,7 +130,7 @@ class RegisterNode(Command[Registered]):
 
     `wal_epoch_found` is 0 for a newly formatted WAL. With `accept_wal_loss`, a newly formatted volume replaces the
     recorded volume of a node with open streams: records that were not uploaded are lost, and the old volume is refused
-    from then on. `wal_kind` and `durability` may be empty from release 304ba549.
+    from then on. `wal_kind` and `durability` may be empty from release 0.4.0.
     """
 
     node_id: NodeId

@@ -1,7 +1,7 @@
 """Finalized feature levels (KIP-584): the formats and protocols that all brokers of a cluster use.
 
 The release that adds a level uses it once the upgrade's last step has raised it, which needs every broker to support it.
-The next release may list it in `REQUIRED`, and delete the code for the level below. A level that changes the bill, as
+A later release may list it in `REQUIRED`, and delete the code for the level below. A level that changes the bill, as
 those of durability.version above 1 do, is never required. Kafka's levels stay adjustable, as they are in Kafka.
 
 Changed levels are stored in a keyspace, where every release preserves unknown entries. A feature without a stored level
@@ -41,9 +41,7 @@ STREAMS_VERSION: Final = "streams.version"
 TOPIC_VERSION: Final = "topic.version"
 """Level 1 is stored in every cluster that has had a trash."""
 
-_NOT_IN_OLDER_RELEASES: Final = (TOPIC_VERSION, "restore.version", "schema.version")
-
-REQUIRED: Final = ("link.version", durability.FEATURE, *_NOT_IN_OLDER_RELEASES)
+REQUIRED: Final = ("link.version", durability.FEATURE, TOPIC_VERSION, "restore.version", "schema.version")
 """The features that this release always uses at level 1 or above. `controller.election.required_levels` stores that level.
 
 They are still reported, because earlier releases read their levels and check which brokers support them.
@@ -163,8 +161,8 @@ def _with_required(state: StateTables) -> dict[str, int]:
 
 
 def keeps_older_releases_out(state: StateTables) -> bool:
-    """Whether a level is stored at which brokers that are older than release 304ba549 refuse to start."""
-    return any(is_on(state, name) for name in _NOT_IN_OLDER_RELEASES)
+    """Whether a level is stored at which releases before `release.OLDEST_BESIDE` refuse to start."""
+    return has_copies(state)
 
 
 def finalized(state: StateTables) -> dict[str, int]:

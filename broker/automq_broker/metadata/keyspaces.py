@@ -251,7 +251,7 @@ TAKEOVERS: Final = _declare("takeovers", key=TEXT, value=_BOOLEAN)
 """Written by earlier releases, and no longer read. The name stays taken."""
 
 TRASH_DEFAULTS: Final = _declare("trash", key=TEXT, value=INTEGER)
-"""Under `retention.ms`, the trash's default retention, which only release 304ba549 reads. See `trash`."""
+"""Written by releases 0.4.0 and 0.5.0, and no longer read. The name stays taken."""
 
 FORMER_TOPIC_IDS: Final = _declare("former-topic-ids", key=_UUID, value=_UUID)
 """The current id of each topic that was restored under another name, by each id that it had before."""
@@ -274,7 +274,7 @@ TOPIC_POLICIES: Final = _declare("topic-policies", key=_POLICY_KEY, value=json_o
 MIN_RETENTIONS: Final = _declare("topic-policy-min-retentions", key=_POLICY_KEY, value=INTEGER)
 """The minimum retention.ms of the policies that have one. An entry counts only while `TOPIC_POLICIES` has its key.
 
-It is not a field of `TopicLimits`, because release 304ba549 refuses a row with an unknown field.
+It is not a field of `TopicLimits`, because release 0.4.0 refuses a row with an unknown field.
 """
 
 STATIC_TOPIC_DEFAULTS: Final = _declare("static-topic-defaults", key=TEXT, value=TEXT)

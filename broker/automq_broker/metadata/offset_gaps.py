@@ -55,7 +55,7 @@ def first_limit(gap: range, committed_end: int) -> int:
 
 
 def after_wal_loss(state: StateTables, streams: Iterable[Stream]) -> tuple[ConfigsChanged, ...]:
-    """Return the records that store the gaps of streams whose WAL is lost. Brokers of release 304ba549 ignore them."""
+    """Return the records that store the gaps of streams whose WAL is lost."""
     size = offset_gaps.GAP_OFFSETS
     return added(state, {each.stream_id: (each.committed_end, known_end(state, each) + size) for each in streams})
 

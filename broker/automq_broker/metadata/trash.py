@@ -18,9 +18,9 @@ from automq_broker.contract.trash import DEFAULT_RETENTION_MS, HOLD_CONFIG, PROT
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata import hidden, links
-from automq_broker.metadata.commands import CloseStream, Command, SetConfigs
+from automq_broker.metadata.commands import CloseStream, Command
 from automq_broker.metadata.configs.values import LONG_MAX
-from automq_broker.metadata.keyspaces import FORMER_TOPIC_IDS, TRASH_DEFAULTS
+from automq_broker.metadata.keyspaces import FORMER_TOPIC_IDS
 from automq_broker.metadata.records import ConfigsChanged, Record, StreamsAssigned, TopicRemoved, TopicTrashed
 from automq_broker.metadata.rows import (
     LINK_CONFIG,
@@ -44,7 +44,6 @@ EPOCHS_LEFT_TO_PURGED: Final = 100
 It is far below `rebuild.EPOCH_MARGIN`, so that a restore is not taken for a rescue.
 """
 
-_DEFAULTS: Final = {"retention.ms": DEFAULT_RETENTION_MS}
 _TOPIC_COST, _STREAMS_PER_STEP = 10, 100
 
 _EPOCHS_LEFT_TO_TRASHED: Final = 10
@@ -111,16 +110,6 @@ class TrashEntry(NamedTuple):
     partitions: int
     size_bytes: int
     is_settled: bool
-
-
-def of_new_cluster() -> ConfigsChanged:
-    """Return the record that stores the default retention. Release 304ba549 has no trash by default without it."""
-    return TRASH_DEFAULTS.record(_DEFAULTS)
-
-
-def missing_default(state: StateTables) -> SetConfigs | None:
-    """Return the command that stores the same in an existing cluster, or None if it is stored."""
-    return None if TRASH_DEFAULTS.read(state) else TRASH_DEFAULTS.command(_DEFAULTS)
 
 
 def cluster_retention_ms(state: StateTables) -> int:

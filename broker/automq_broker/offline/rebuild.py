@@ -20,7 +20,7 @@ from automq_broker.kernel.errors import Bug, Corrupt, Refused
 from automq_broker.kernel.ids import BrokerEpoch, ObjectId, Offset, StreamId
 from automq_broker.log import checkpoint
 from automq_broker.log.producer import NO_EPOCH, Producer
-from automq_broker.metadata import durability, features, keyspaces, offset_gaps, restored, schemas_topic, trash
+from automq_broker.metadata import durability, features, keyspaces, offset_gaps, restored, schemas_topic
 from automq_broker.metadata.control import producer_id_floors, producer_ids
 from automq_broker.metadata.invariants import findings
 from automq_broker.metadata.rebuild import build_state
@@ -176,7 +176,6 @@ async def build(bucket: Bucket, plan: RescuePlan, filled: list[_Filled], now_ms:
     if plan.has_new_levels:
         state.replay(features.of_rebuilt_cluster())
     state.replay(features.required_record(state))
-    state.replay(trash.of_new_cluster())
     keep_points(state, plan.points, now_ms)
     for default in durability.kept_default(plan.older) if plan.older else ():
         state.replay(default)

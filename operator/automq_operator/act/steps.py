@@ -110,9 +110,7 @@ async def _call_admin_api(
             request = admin.ForgetRequest(node_id=step.node_id)
             await context.brokers.change(context.answering, admin.FORGET, admin.Forgotten, request)
         case SetConfigs():
-            configs = admin.ConfigsRequest(set=dict(step.upserts), unset=step.deletes)
-            if step.managed is not None:  # older brokers refuse the field, even if it is null
-                configs = configs.model_copy(update={"managed": step.managed})
+            configs = admin.ConfigsRequest(set=dict(step.upserts), unset=step.deletes, managed=step.managed)
             await context.brokers.change(context.answering, admin.CONFIGS, admin.Configs, configs)
         case SetTopicPolicies():
             wanted = tuple(

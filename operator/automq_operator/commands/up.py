@@ -327,7 +327,7 @@ def _check_settings(layout: Layout) -> None:
 
     Raises ClickException.
     """
-    command = [*AUTOMQ, "config", "--check-buckets", "--config"]
+    command = [*AUTOMQ, "config", "--config"]
     different = {tuple(layout.settings_of(node_id)): node_id for node_id in layout.ports}
     requested = [
         subprocess.Popen(

@@ -312,7 +312,7 @@ def _internal_tls(cluster: Cluster) -> dict[str, object]:
     """Return the TLS settings of the inter-broker listener and the admin port.
 
     They override `brokers.config`, whose ssl.* settings are meant for clients. TLS 1.3 is not affected by
-    ssl.cipher.suites. Brokers of release 304ba549 accept all settings except that of OPTIONAL.
+    ssl.cipher.suites.
     """
     if cluster.internal_tls is InternalTls.OFF:
         return {}

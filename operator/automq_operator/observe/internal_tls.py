@@ -8,17 +8,12 @@ either direction:
 SAFETY: a broker at OFF and one at REQUIRED cannot talk, so they must never exist together. OPTIONAL talks to both, and
 ends only when no pod has the stage before it, and no StatefulSet would recreate one that has.
 
-The stages are read from the pods and their templates, so nothing has to be remembered. A cluster of release 304ba549
+The stages are read from the pods and their templates, so nothing has to be remembered. A cluster of release 0.4.0
 stays at OFF until the upgrade's last step, because that release's operator speaks only plain HTTP. That step adds the
 certificate to the internal Secret (observe.secrets.internal_certificate), which outlasts the resource and its status.
 """
 
-from collections.abc import Mapping
-
-from automq_broker.contract import admin
-
 from automq_operator import names
-from automq_operator.broker_api import Metadata
 from automq_operator.kube import Object
 from automq_operator.manifests.backup import calls_with_tls
 from automq_operator.manifests.cluster import Cluster
@@ -43,7 +38,7 @@ def stage(snapshot: Snapshot, cluster: Cluster) -> InternalTls:
     if not used:
         return wanted if snapshot.secret is None or is_allowed(snapshot, cluster) else InternalTls.OFF
     if opposite in used:
-        is_ready = snapshot.supports_optional_tls and has_certificate(snapshot.secret)
+        is_ready = snapshot.is_upgraded and has_certificate(snapshot.secret)
         return InternalTls.OPTIONAL if InternalTls.OPTIONAL in used or is_ready else opposite
     if wanted in used or (_is_rolled_out(snapshot) and not _backups_cut_off(snapshot, wanted)):
         return wanted
@@ -73,10 +68,8 @@ def awaited_backups(snapshot: Snapshot, cluster: Cluster) -> tuple[str, ...]:
     return tuple(_backups_cut_off(snapshot, InternalTls.REQUIRED))
 
 
-def supports_optional_tls(snapshot: Snapshot, cluster: Cluster, answers: Mapping[int, Metadata]) -> bool:
-    """Whether the desired image is known to accept the settings of OPTIONAL: all brokers run it, and say so."""
-    if not answers or not all(admin.OPTIONAL_TLS in each.cluster.capabilities for each in answers.values()):
-        return False
+def runs_desired_image(snapshot: Snapshot, cluster: Cluster) -> bool:
+    """Whether the rollout of the desired image has ended."""
     pods = (each["spec"]["template"]["spec"] for each in _stateful_sets(snapshot))
     images = {each["image"] for pod in pods for each in pod["containers"] if each["name"] == names.CONTAINER}
     return images == {cluster.image} and _is_rolled_out(snapshot)
@@ -93,7 +86,7 @@ def why_certificate_due(snapshot: Snapshot, cluster: Cluster, now: float) -> str
         )
     if cluster.uses_internal_tls or has_certificate(snapshot.lost_secret):
         return "the brokers' certificate is missing"
-    is_last_step = cluster.spec.feature_upgrades == "Automatic" and snapshot.supports_optional_tls
+    is_last_step = cluster.spec.feature_upgrades == "Automatic" and snapshot.is_upgraded
     return "the upgrade's last step allows TLS between brokers" if is_last_step else ""
 
 

@@ -1,6 +1,6 @@
 """Determines which pools a cluster runs, and says why that differs from its spec.
 
-The second pool starts only once the brokers place partitions by durability. A pool that is scaled to zero or removed
+The second pool starts only once the first one responds. A pool that is scaled to zero or removed
 keeps running while it is needed. So the second pool's StatefulSets record its spec, which outlasts the field.
 """
 
@@ -52,10 +52,10 @@ def _location(wal: Wal) -> tuple[object, ...]:
 
 
 def _may_start(snapshot: Snapshot, spec: AutoMQClusterSpec) -> bool:
-    """Whether the second pool may have brokers. Under release 304ba549 they might get partitions of any topic."""
+    """Whether the second pool may have brokers. The pool that registers first decides the default durability."""
     pools = {pool_of(each) for each in (*snapshot.stateful_sets, *snapshot.pods)}
     is_alone = not spec.brokers.replicas and not snapshot.pods
-    return snapshot.is_durability_enabled or Pool.SECOND in pools or is_alone
+    return snapshot.has_metadata or Pool.SECOND in pools or is_alone
 
 
 def with_kept_pool(world: World) -> World:
@@ -89,11 +89,6 @@ def _why_needed(world: World, node_ids: set[int]) -> str:
     return ""
 
 
-def is_durability_enabled(metadata: Metadata | None) -> bool:
-    """Whether the brokers place partitions by durability."""
-    return metadata is not None and metadata.cluster.durability.is_enabled
-
-
 def _uses_durability(snapshot: Snapshot, cluster: Cluster) -> bool:
     has_pool = "secondPool" in snapshot.resource["spec"] or cluster.has_regional_volumes
     return has_pool or any(each in cluster.spec.brokers.config for each in _CONFIGS)
@@ -112,7 +107,7 @@ def dynamic_configs(cluster: Cluster, metadata: Metadata | None) -> dict[str, st
 
 def _premature(cluster: Cluster, metadata: Metadata | None) -> list[str]:
     given = cluster.spec.brokers.config
-    if metadata is None or not is_durability_enabled(metadata):
+    if metadata is None:
         return [name for name in _CONFIGS if name in given]
     has_regional_broker = any(each.durability is durability.Durability.REGIONAL for each in metadata.brokers)
     if has_regional_broker or metadata.cluster.durability.copies_across_zones:
@@ -124,8 +119,6 @@ def problem(snapshot: Snapshot, cluster: Cluster, metadata: Metadata | None) -> 
     """Return why the second pool or a default durability is not as the resource asks, as "Reason: message", or ""."""
     if metadata is None or not _uses_durability(snapshot, cluster):
         return ""
-    if not is_durability_enabled(metadata):
-        return "BrokersTooOld: the brokers do not place topics by durability yet; set spec.version to this release"
     given, running = snapshot.resource["spec"].get("secondPool"), cluster.spec.second_pool
     if given is not None and running is not None and _location(Wal(**given.get("wal", {}))) != _location(running.wal):
         return (

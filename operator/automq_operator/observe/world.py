@@ -310,7 +310,7 @@ def _features_due(metadata: Metadata | None, cluster: Cluster) -> tuple[tuple[st
 
 def _durability(metadata: Metadata | None) -> Durability | None:
     reported = metadata.cluster.durability if metadata else None
-    if reported is None or not reported.is_enabled:
+    if reported is None:
         return None
     # A leader that has not found its first follower yet appears only in the reports of its topics.
     followers = [*reported.followers, *(each for topic in reported.internal.values() for each in topic.followers)]

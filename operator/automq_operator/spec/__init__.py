@@ -23,18 +23,18 @@ from automq_operator.spec.storage import S3, Azure, Bucket, Gcs, Storage
 from automq_operator.spec.tables import Tables
 from automq_operator.spec.topic import AutoMQTopicSpec
 from automq_operator.spec.user import AutoMQUserSpec
-from automq_operator.spec.versions import DEPRECATED_VERSION, VERSION, secure_defaults
+from automq_operator.spec.versions import STORED_VERSION, VERSION, secure_defaults
 from automq_operator.spec.wal import Wal
 
 GROUP: Final = "automq.io"
 KIND: Final = "AutoMQCluster"
 
 __all__ = [
-    "DEPRECATED_VERSION",
     "GROUP",
     "KIND",
     "REPLICAS_MAX",
     "S3",
+    "STORED_VERSION",
     "VERSION",
     "Advertised",
     "AutoMQClusterSpec",

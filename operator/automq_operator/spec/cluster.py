@@ -39,7 +39,7 @@ class AutoMQClusterSpec(Part):
     """Image pull policy, as in a pod spec. The default image, automq/broker without a registry, always uses Never."""
     feature_upgrades: Literal["Manual", "Automatic"] = "Manual"
     """Automatic: after a rollout, the operator raises all feature levels to those of the new release, and turns on
-    what the last release could not work with. You then cannot roll back. A level can change the bill, as
+    what the old release could not work with. You then cannot roll back. A level can change the bill, as
     second copies do, so read the condition UpgradePending first.
 
     Manual: a rollback remains possible, and the condition UpgradePending lists what is still off.
@@ -83,12 +83,12 @@ class AutoMQClusterSpec(Part):
     ] = [Listener(name="plain")]
     """The listeners that clients connect to.
 
-    The default is one listener named secure, with TLS and SCRAM-SHA-512. In v1alpha1 it is one named plain, with neither.
+    The default is one listener named secure, with TLS and SCRAM-SHA-512.
     """
     security: Security = Security()
     """TLS certificates, OAuth and authorization.
 
-    The default is `{tls: {generated: {}}, authorization: {}}`, and `{}` in v1alpha1. A value replaces the whole
+    The default is `{tls: {generated: {}}, authorization: {}}`. A value replaces the whole
     default, and is refused if that would drop the certificate or the ACLs.
     """
     application_namespaces: (
@@ -242,7 +242,7 @@ class AutoMQClusterSpec(Part):
             "(has(self.relay) && has(self.relay.s3)))",
             "wal.s3 and relay.s3 need storage.s3; with another store, WALs and relays use the data bucket",
         ),
-        # A stored cluster without ACLs stays valid. On `security` itself, this rule would reject v1alpha1's default.
+        # A stored cluster without ACLs stays valid. On `security` itself, this rule would reject the stored `{}`.
         (
             "has(self.security.authorization) || "
             "(has(self.security.disableAuthorization) && self.security.disableAuthorization) || "

@@ -1,4 +1,4 @@
-"""The API versions of the custom resources. They have the same fields and rules, and differ only in two defaults.
+"""The API version of the custom resources, and the one in which old resources may still be stored.
 
 The API server applies and stores defaults when a resource is written. The operator therefore reads one version and
 never needs to know in which one a resource was created (docs/decisions/0011-secure-defaults-in-v1alpha2.md).
@@ -13,9 +13,9 @@ from automq_operator.spec.listeners import Listener
 from automq_operator.spec.security import Authorization, GeneratedAuthority, Security, TlsCertificate
 
 VERSION: Final = "v1alpha2"
-"""The storage version, which the operator also uses."""
-DEPRECATED_VERSION: Final = "v1alpha1"
-"""Its defaults are those of the models, without TLS, login or ACLs. The rules refuse them in a new resource."""
+"""The only served version, in which resources are written."""
+STORED_VERSION: Final = "v1alpha1"
+"""It is not served. Its defaults are those of the models, without TLS, login or ACLs."""
 
 
 def secure_defaults() -> dict[str, Any]:

@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.clients, pytest.mark.timeout(300)]  # the first run do
 
 SEEDS = range(100)
 STORED = {1: 'edition = "2023";\nmessage M {}', 2: "message M { optional double a = 1 [default = 1e+20]; }"}
-"""Texts as release 304ba549 has stored them, by id."""
+"""Texts as release 0.4.0 has stored them, by id."""
 RESERVED = {"doc": "größe", "name": "x", "size": 3, "aliases": ["y"], "namespace": "n", "symbols": [], "items": "int"}
 DEFAULTS = {
     "double": [0, 0.1, "0.0", "1e3", "NaN", 1e20, "DIGITS"],

@@ -17,8 +17,9 @@ from uuid import UUID, uuid5
 from automq_broker.admin import user_actions
 from automq_broker.admin.table_views import page_of, table_configs
 from automq_broker.admin.topic_actions import TopicActions, topics
-from automq_broker.contract import admin, durability
+from automq_broker.contract import admin, durability, release
 from automq_broker.contract.admin.restore import RestoredFrom
+from automq_broker.contract.admin.views import CAPABILITIES
 from automq_broker.contract.durability import Durability
 from automq_broker.contract.dynamic_configs import DYNAMIC_CONFIGS
 from automq_broker.contract.tables import Report
@@ -57,16 +58,6 @@ from fakes.metadata.meta_world import MetaWorld
 A = TypeVar("A", bound=admin.Answer)
 _VOLUMES = UUID("5d0b3f5e-0000-4000-8000-000000000000")
 _PER_BROKER = 4
-_CAPABILITIES = (
-    admin.RELAY,
-    admin.ZONE_MAP,
-    admin.FAILOVER_REPORTS,
-    admin.DURABILITY,
-    admin.TOPIC_TRASH,
-    admin.POLICIES,
-    admin.SCHEMA_REGISTRY,
-    admin.OPTIONAL_TLS,
-)
 _LOOP = asyncio.new_event_loop()
 """A shared event loop. Tests run tens of thousands of single reconciles, and a loop for each adds a tenth to their time."""
 atexit.register(_LOOP.close)
@@ -117,7 +108,6 @@ class KubeWorld:
     configs: dict[str, str] = field(default_factory=dict)
     """Dynamic configs of all brokers."""
     features_available: dict[str, int] = field(default_factory=dict)
-    is_durability_enabled: bool = True
     has_copies: bool = False
     has_regional_topics: bool = False
     """Whether some topic sets automq.durability=regional."""
@@ -175,9 +165,9 @@ class KubeWorld:
     wal_denied_images: set[str] = field(default_factory=set)
     """Images whose brokers are ready although their WAL bucket denies them."""
     old_images: set[str] = field(default_factory=set)
-    """Images of release 0.1.0."""
+    """Images of release 0.4.0."""
     previous_images: set[str] = field(default_factory=set)
-    """Images of release 304ba549, which lacks automq.tls.allow.plaintext."""
+    """Images of release 0.5.0, which reports no number."""
     refusals: list[str] = field(default_factory=list)
     """Last lines of brokers that did not start."""
     waited_for: list[int] = field(default_factory=list)
@@ -379,10 +369,6 @@ class KubeWorld:
             return {"PLAINTEXT"}
         return {"SSL", "PLAINTEXT"} if "automq.tls.allow.plaintext=true" in text else {"SSL"}
 
-    def is_previous(self, pod: Object) -> bool:
-        """Whether the pod runs release 304ba549."""
-        return pod["spec"]["containers"][0]["image"] in self.previous_images
-
     def is_old(self, pod: Object) -> bool:
         """Whether the pod runs a release that is too old for the operator."""
         return pod["spec"]["containers"][0]["image"] in self.old_images
@@ -402,9 +388,7 @@ class KubeWorld:
         is_empty = self.is_bucket_empty or self.is_elsewhere(pod)
         if self.is_elsewhere(pod) and reported in ("", "stray"):
             return ""
-        if self.is_previous(pod) and "automq.tls.allow.plaintext" in text:
-            refusal = "automq.tls.allow.plaintext=true is not a setting"
-        elif reported and is_empty:
+        if reported and is_empty:
             refusal = f"automq.cluster.id is {reported}, but the bucket prefix holds no cluster: wrong bucket or prefix"
         elif reported and reported != self.clusters[-1]:
             refusal = f"the bucket prefix belongs to cluster {self.clusters[-1]}, this broker to cluster {reported}"
@@ -502,7 +486,7 @@ class KubeWorld:
     def is_regional_needed(self) -> bool:
         """Whether some topic must stay on regional brokers."""
         is_default = self.configs.get(durability.DEFAULT_CONFIG) == "regional"
-        return self.is_durability_enabled and (self.has_regional_topics or is_default) and not self.copies_across_zones
+        return (self.has_regional_topics or is_default) and not self.copies_across_zones
 
     def is_last_regional(self, broker: Node) -> bool:
         """Whether the broker has regional partitions that no other broker can take."""
@@ -578,15 +562,16 @@ class Brokers:
             features_available=self.world.features_available,
             features_off=tuple(self.world.features_available),
             restored_from=None if is_elsewhere else self.world.restored_from,
-            capabilities=self._capabilities(self.world.pod(node_id)),
             durability=self._durability(),
+            **self._release(self.world.pod(node_id)),
         )
         return Metadata(cluster, tuple(_as_answer(each, broker) for each, broker in sorted(brokers.items())))
 
-    def _capabilities(self, pod: Object) -> tuple[str, ...]:
+    def _release(self, pod: Object) -> dict[str, object]:
         if self.world.is_old(pod):
-            return ()
-        return _CAPABILITIES[:-1] if self.world.is_previous(pod) else _CAPABILITIES
+            return {"capabilities": CAPABILITIES[:-2]}
+        is_previous = pod["spec"]["containers"][0]["image"] in self.world.previous_images
+        return {"capabilities": CAPABILITIES, "release": "" if is_previous else release.NUMBER}
 
     def _durability(self) -> admin.ClusterDurability:
         world = self.world
@@ -596,7 +581,7 @@ class Brokers:
         )
         offsets = admin.TopicDurability(wanted="zonal", effective="zonal", partitions_pending=0, followers=followers)
         return admin.ClusterDurability(
-            is_enabled=world.is_durability_enabled,
+            is_enabled=True,
             default=world.configs.get(durability.DEFAULT_CONFIG, "zonal"),
             internal={"__consumer_offsets": offsets} if followers else {},
             only_zonal=() if has_pool else ("__consumer_offsets",),
@@ -730,9 +715,7 @@ class Brokers:
             raise RefusedError(f"{self.world.refuses}: not an integer")
         if (default := question.set.get(durability.DEFAULT_CONFIG)) is not None:
             has_pool = any(each.is_regional for each in self.world.brokers.values())
-            if not self.world.is_durability_enabled or (
-                default == "regional" and not (has_pool or self.world.copies_across_zones)
-            ):
+            if default == "regional" and not (has_pool or self.world.copies_across_zones):
                 self.world.harmed.append("a default durability that the brokers refuse")
         kept = {key: value for key, value in self.world.configs.items() if key not in question.unset}
         self.world.configs = kept | question.set

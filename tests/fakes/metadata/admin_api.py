@@ -84,20 +84,19 @@ class _EmptyGroups:
         return {}
 
 
-async def _report_of_304ba549(node_id: int, request: object) -> SimpleNamespace:
-    return SimpleNamespace(report=b"null")
+async def _report_while_loading(node_id: int, request: object) -> SimpleNamespace:
+    report = {"is_complete": False, "reading": [], "reading_count": 0, "without_coordinator": []}
+    return SimpleNamespace(report=json.dumps(report).encode())
 
 
 async def _quorum() -> Quorum:
-    """Brokers 1 and 2 run this release; the others report no feature levels, like the previous release."""
+    """Brokers 1 and 2 run this release; the others report no feature levels."""
     return Quorum(leader_id=1, epoch=7, seq=0, features={1: features.known(), 2: features.known()})
 
 
 async def _steady_usage(node_id: int, request: DescribeUsageRequest) -> DescribeUsageResponse:
     """1 MB/s at each broker."""
-    return DescribeUsageResponse(
-        window_ms=request.window_ms, bytes_in=1000 * request.window_ms, wal_disk_bytes=10**10, has_named_traffic=True
-    )
+    return DescribeUsageResponse(window_ms=request.window_ms, bytes_in=1000 * request.window_ms, wal_disk_bytes=10**10)
 
 
 def _serve(
@@ -126,7 +125,7 @@ def _serve(
         clock=FixedClock(),
         has_controller=lambda: True,
         configs=LiveConfigs(load_settings(), metadata),
-        query_peer=_report_of_304ba549,
+        query_peer=_report_while_loading,
     )
     api.serve_release_effects(SimpleNamespace(metadata=metadata))  # without a hold, it needs no other part of an engine
     collector = PointCollector(

@@ -5,7 +5,8 @@ from pathlib import Path
 
 from fakes.system import skip_unless_on_github
 
-LAST_RELEASE = "23e1215d"
+COMMITS = {"0.2.0": "d1614fb7", "0.3.0": "d6817e79", "0.4.0": "304ba549", "0.5.0": "23e1215d"}
+LAST_RELEASE = COMMITS["0.5.0"]
 """The release from which a running cluster upgrades, and to which it can roll back."""
 
 

@@ -47,18 +47,13 @@ class Cluster:
         )
         self.task = asyncio.ensure_future(self.meter.run())
         self.cost = ClusterCost(self.metadata, self._ask, Prices)
-        self.is_upgraded = True
 
     def on_closed(self, callback):
         pass
 
     async def _ask(self, node_id, request):
         response = await self.meter.describe(request)
-        return (
-            type(response)(window_ms=response.window_ms, wal_disk_bytes=1, has_named_traffic=self.is_upgraded)
-            if node_id
-            else response
-        )
+        return type(response)(window_ms=response.window_ms, wal_disk_bytes=1) if node_id else response
 
     def lead(self, topic, stream_id=None):
         if topic not in self.by_topic:
@@ -194,14 +189,11 @@ def test_counters_are_bounded_never_decrease_and_admit_a_busy_newcomer():
     run_virtual(scenario())
 
 
-@pytest.mark.parametrize("fault", ["fenced", "304ba549"])
-def test_a_missing_broker_makes_the_report_incomplete_and_omits_the_cost_metrics(fault, capsys):
+def test_a_missing_broker_makes_the_report_incomplete_and_omits_the_cost_metrics(capsys):
     async def scenario():
         cluster = Cluster()
         cluster.produce("User:ann", "orders", 10**9)
-        if fault == "fenced":
-            cluster.world.do(FenceNode(node_id=1, broker_epoch=cluster.world.epochs[1]))
-        cluster.is_upgraded = fault == "fenced"
+        cluster.world.do(FenceNode(node_id=1, broker_epoch=cluster.world.epochs[1]))
         exporter = CostMetrics(0, cluster.metadata, cluster.cost)
         exporter.samples()
         await asyncio.sleep(10)

@@ -127,7 +127,7 @@ def test_status_names_the_first_offline_topics_and_says_what_it_cannot_know(shel
     assert "144 partitions wait for its return, or for a takeover by the operator or `automq adopt`\n" in said
     assert "t09 (0, 1, 2, 3, 4, 5, 6, 7, 8, 9 and 2 more) and 2 more\n" in said
     assert "offline partitions of __consumer_offsets (12) have no coordinator" in said
-    assert "not all groups of broker 2 could be checked" in said, "it answers as release 304ba549 does"
+    assert "not all groups of broker 2 could be checked" in said, "it is still loading its groups"
     assert "Runbook     docs/runbooks/AutoMQBrokerFenced.md" in said
     world.do(TakeOverNode(node_id=NodeId(3), expected_epoch=world.epochs[3], takeover=UUID(int=1)))
     impact = json.loads(shell.cluster("status", "--json").out)["impact"]

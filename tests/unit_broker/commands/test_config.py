@@ -26,7 +26,7 @@ def test_quotes_or_a_comment_in_a_path_cause_a_warning(line, words, tmp_path, ca
 
 
 def test_settings_of_another_host_are_shown_without_the_check(capsys):
-    arguments = ["config", "--changed", "--check-buckets", "--set", "automq.admin.token.file=/elsewhere/token"]
+    arguments = ["config", "--changed", "--set", "automq.admin.token.file=/elsewhere/token"]
     assert cli.run(arguments) == cli.REFUSED
     assert cli.run([*arguments, "--no-check"]) == cli.OK
     assert "/elsewhere/token" in capsys.readouterr().out

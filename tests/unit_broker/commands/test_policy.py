@@ -96,7 +96,7 @@ def test_a_new_policy_reports_the_topics_that_violate_it(world, policy, caplog):
     assert (lines[0].max_partitions, stored(world)) == (10, [])
 
 
-def test_a_minimum_is_reported_replaced_and_stored_where_304ba549_ignores_it(world, policy):
+def test_a_minimum_is_reported_replaced_and_stored_where_0_4_0_ignores_it(world, policy):
     world.topic("shop.short", configs={"retention.ms": "5"})
     world.topic("shop.small", configs={"retention.bytes": "7"})
     code, text = policy("set", "shop.", "--min-retention-ms", "1000")

@@ -142,7 +142,7 @@ GOLDEN = {
 
 @pytest.mark.parametrize("data", GOLDEN, ids=lambda data: type(GOLDEN[data]).__name__)
 def test_the_bytes_of_version_1_never_change(data):
-    is_only_read = data.startswith("0101")  # release 304ba549 may still register with kind 1
+    is_only_read = data.startswith("0101")  # release 0.4.0 may still register with kind 1
     assert is_only_read or encode_command(GOLDEN[data]).hex() == data
     assert decode_command(bytes.fromhex(data)) == GOLDEN[data]
 

@@ -108,7 +108,6 @@ def test_promotion_needs_a_seal_of_this_attempt_at_the_uploaded_end_of_every_par
 
 def test_a_copy_skips_the_trash_and_a_promoted_topic_comes_back_unlinked():
     world = World()
-    world.state.replay(trash.of_new_cluster())
     world.link("offers")
     world.do(DeleteTopic(topic_id=world.state.topic_ids["offers"], now_ms=9))
     assert not world.state.trash

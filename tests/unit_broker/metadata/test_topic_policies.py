@@ -103,7 +103,7 @@ def test_a_size_limit_cannot_defeat_the_minimum_retention(world):
         world.topic("shop.c", configs={"retention.bytes": "999"})
 
 
-def test_a_minimum_ends_when_304ba549_deletes_its_policy(world):
+def test_a_minimum_ends_when_0_4_0_deletes_its_policy(world):
     require(world, "shop.", DAY)
     limit(world, "other.", partitions=1)
     world.do(TOPIC_POLICIES.command(deletes=[("shop.", "")]))

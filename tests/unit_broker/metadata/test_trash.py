@@ -26,9 +26,9 @@ NEW_ID = UUID(int=0xFFFF)
 def world():
     """Two brokers in a new cluster. Afterwards, the log and a snapshot must each reproduce the state."""
     made = MetaWorld(nodes=2)
-    for record in (features.of_new_cluster(), trash.of_new_cluster()):
-        made.state.replay(record)
-        made.records.append(record)
+    record = features.of_new_cluster()
+    made.state.replay(record)
+    made.records.append(record)
     yield made
     made.check()
     replayed = State(CLUSTER_ID)

@@ -288,10 +288,10 @@ def test_a_large_registry_is_loaded_in_slices(monkeypatch):
 
 
 CONFLUENTS_GUID, EARLIER_GUID = "60825139-86f7-29dd-4b6d-a9fe8f410b58", "fdf9fbf2-8a7c-474c-cb1a-007a503d05bf"
-"""The GUIDs that Confluent's registry 8.3.1 and release 304ba549 gave to "string" with the property owner=shop."""
+"""The GUIDs that Confluent's registry 8.3.1 and release 0.4.0 gave to "string" with the property owner=shop."""
 
 
-@pytest.mark.parametrize("stored", [{}, {"guid": EARLIER_GUID}], ids=["by Confluent", "by 304ba549"])
+@pytest.mark.parametrize("stored", [{}, {"guid": EARLIER_GUID}], ids=["by Confluent", "by 0.4.0"])
 def test_a_schema_with_metadata_is_found_by_each_guid_that_it_has_had(stored):
     async def run():
         async with World().life() as life:

@@ -5,7 +5,7 @@ import base64
 from typing import Any
 
 from automq_broker.contract import admin
-from automq_broker.metadata import features, keyspaces, trash
+from automq_broker.metadata import features, keyspaces
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.rows import ResourceType, is_hidden_config
 from automq_broker.security.acls import AclAuthorizer, Kind, Operation, Resource
@@ -45,7 +45,6 @@ class Topics(EntityFixture):
 def as_new_cluster(meta: MetaWorld) -> None:
     """Give the metadata the feature levels and the trash of a cluster that this release has created."""
     meta.state.replay(features.of_new_cluster())
-    meta.state.replay(trash.of_new_cluster())
 
 
 CLOSED = {

@@ -53,7 +53,7 @@ def drain(
     if is_permanent and is_cancelled:
         raise click.UsageError("--permanent and --cancel exclude each other")
     question = admin.DrainRequest(node_id=node, is_cancelled=is_cancelled)
-    if is_permanent:  # older brokers refuse the field, even if it is false
+    if is_permanent:  # release 0.5.0 refuses the field, even if it is false
         question = question.model_copy(update={"is_permanent": True})
     answer = client.send_request(admin.DRAIN, admin.Drained, question)
     first = answer
@@ -247,7 +247,7 @@ def finish_upgrade(client: AdminClient, as_json: bool, allow_plaintext: bool, ye
             f"This turns on {gained}. Raise {raised}? An earlier release that lacks one of these levels cannot start again."
         )
     request = admin.FeaturesRequest(levels=cluster.features_available)
-    if allow_plaintext:  # otherwise the field stays unset, because release 23e1215d refuses it
+    if allow_plaintext:  # otherwise the field stays unset, because release 0.5.0 refuses it
         request = admin.FeaturesRequest(levels=request.levels, allows_plaintext=True)
     answer = client.send_request(admin.FEATURES, admin.Features, request)
     show(answer, as_json, f"Raised {raised}. Now on: {gained}." if raised else "All feature levels are already raised.")

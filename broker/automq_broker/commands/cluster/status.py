@@ -10,7 +10,6 @@ from automq_broker.commands.common.output import counted, echo, printable_json, 
 from automq_broker.contract import admin
 from automq_broker.contract.admin.impact import IMPACT, Failover, Impact
 from automq_broker.contract.admin.restore import RestoredFrom
-from automq_broker.contract.admin.views import IMPACT_VIEW
 from automq_broker.contract.durability import MIN_INSYNC_CONFIG, TOPIC_CONFIG, Durability
 from automq_broker.contract.durability_report import follower_texts
 from automq_broker.contract.restore import RELEASE_COMMAND
@@ -45,9 +44,9 @@ def command(client: AdminClient, as_json: bool) -> None:
     not respond in time is listed, and counts as unhealthy once it is fenced.
     """
     cluster = client.send_request(admin.CLUSTER, admin.Cluster)
-    impact = client.send_request(IMPACT, Impact) if IMPACT_VIEW in cluster.capabilities else None
+    impact = client.send_request(IMPACT, Impact)
     if as_json:
-        both = cluster.model_dump(mode="json") | {"impact": impact and impact.model_dump(mode="json")}
+        both = cluster.model_dump(mode="json") | {"impact": impact.model_dump(mode="json")}
         click.echo(printable_json(json.dumps(both, indent=2, ensure_ascii=False)))
     else:
         echo(*_summary(cluster, impact))
@@ -56,7 +55,7 @@ def command(client: AdminClient, as_json: bool) -> None:
         echo(f"Problem     {url}: {problem}", err=as_json)
     for url in client.silent():
         echo(f"Silent      {url}: no response in time, so its health is unknown", err=as_json)
-    if problems or _is_degraded(cluster) or (impact and impact.offline_partitions):
+    if problems or _is_degraded(cluster) or impact.offline_partitions:
         raise SystemExit(DEGRADED)
 
 
@@ -66,14 +65,15 @@ def _is_degraded(cluster: admin.Cluster) -> bool:
     return not is_serving or is_offline or bool(cluster.brokers_lost or cluster.partitions_moving)
 
 
-def _summary(cluster: admin.Cluster, impact: Impact | None) -> list[str]:
+def _summary(cluster: admin.Cluster, impact: Impact) -> list[str]:
     controller = cluster.controller
     active = f"broker {controller.node_id} at {controller.endpoint}, epoch {controller.epoch}"
     return [
         f"Cluster     {cluster.cluster_id}",
+        f"Release     {cluster.release_number}, at broker {cluster.answered_by}",
         f"Controller  {active if controller.node_id is not None else 'not known yet'}",
         f"Brokers     {', '.join(f'{count} {name}' for name, count in cluster.brokers.items()) or 'none'}",
-        *_affected(cluster, impact),
+        *_affected(impact),
         f"Topics      {cluster.topics}",
         f"Partitions  {cluster.partitions}, {cluster.partitions_served} served, {cluster.partitions_moving} moving",
         f"Recoveries  {cluster.recoveries}",
@@ -83,15 +83,12 @@ def _summary(cluster: admin.Cluster, impact: Impact | None) -> list[str]:
         *_restore(cluster.restored_from),
         *_holds(cluster),
         *_upgrade(cluster),
-        *_failovers(impact.failovers if impact else ()),
+        *_failovers(impact.failovers),
     ]
 
 
-def _affected(cluster: admin.Cluster, impact: Impact | None) -> list[str]:
+def _affected(impact: Impact) -> list[str]:
     """Return the lines about failed brokers, offline topics and waiting groups, and their runbooks."""
-    if impact is None:
-        unknown = f"Unknown     what is affected: broker {cluster.answered_by} runs an earlier release"
-        return [f"{unknown}; see `automq cluster brokers`"] if _is_degraded(cluster) else []
     lines = []
     for each in impact.brokers:
         lines.append((_LABELS.get(each.status, each.status.capitalize()), f"broker {each.node_id}: {each.cause}"))
@@ -128,9 +125,9 @@ def _restore(found: RestoredFrom | None) -> list[str]:
     return lines
 
 
-def _single_copies(impact: Impact | None) -> list[str]:
+def _single_copies(impact: Impact) -> list[str]:
     """Return the lines about topics that have one copy although new topics get two."""
-    topics = impact.single_copy_topics if impact else None
+    topics = impact.single_copy_topics
     if topics is None or not topics.total:
         return []
     return [

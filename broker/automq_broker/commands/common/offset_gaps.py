@@ -15,7 +15,7 @@ def gaps_between(cluster: Cluster, admin: Any, topic: str, spans: Iterable[tuple
     """Return the gaps by partition, if one of these (start, end) pairs may contain one and the broker can tell."""
     found = defaultdict[int, Gaps](tuple)
     if any(may_have_gap(*each) for each in spans):
-        with suppress(Refused):  # Kafka and release 304ba549 lack the resource
+        with suppress(Refused):  # Kafka lacks the resource
             entries = read_resource(cluster, admin, PREFIX + topic)
             found.update({int(number): decode(text) for number, text in entries.items()})
     return found

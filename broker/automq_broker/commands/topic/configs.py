@@ -66,7 +66,7 @@ def command(
     if wait_s is not None:
         deadline = time.monotonic() + wait_s
         while True:
-            durability = durability_of(cluster.with_deadline(), admin, name, values_of(found), ())
+            durability = durability_of(cluster.with_deadline(), admin, name, values_of(found))
             if not (why := _why_not_settled(found, durability, wanted, deletes)):
                 break
             if time.monotonic() >= deadline:

@@ -106,7 +106,7 @@ def _described(cluster: Cluster, admin: Any, name: str) -> dict[str, Any]:
             raise
         low, high = _ends_of_served(cluster, admin, name, partitions)
     found = configs_of(cluster, admin, name)
-    durability = durability_of(cluster, admin, name, values_of(found), partitions.values())
+    durability = durability_of(cluster, admin, name, values_of(found))
     gaps = gaps_between(cluster, admin, name, ((low[each], high[each]) for each in low))
     return {
         "topic": name,

@@ -176,7 +176,7 @@ class Links(Answer):
     """All links, sorted by name."""
 
     links: tuple[Link, ...]
-    is_enabled: bool = Field(description="Whether links can be created. Always true from this release.")
+    is_enabled: bool = Field(description="Whether links can be created. Always true.")
 
 
 class LinkedTopic(Answer):

@@ -10,25 +10,20 @@ from automq_broker.contract.admin.call import get
 from automq_broker.contract.admin.restore import RestoredFrom
 from automq_broker.contract.admin.values import PAGE_ROWS_MAX, Answer
 from automq_broker.contract.durability import Durability, WalKind
+from automq_broker.contract.release import LAST_WITHOUT_NUMBER
 
-RELAY: Final = "relay"
-"""In `Cluster.capabilities`: the release has `automq relay` and accepts its settings."""
-ZONE_MAP: Final = "zone-map"
-"""In `Cluster.capabilities`: the release uses automq.zone.cidr.blocks."""
-FAILOVER_REPORTS: Final = "failover-readiness"
-"""In `Cluster.capabilities`: the release serves POST /v1/failover-readiness."""
-POLICIES: Final = "topic-policies"
-"""In `Cluster.capabilities`: the release serves /v1/topic-policies and /v1/apply-topic-policies."""
-DURABILITY: Final = "durability"
-"""In `Cluster.capabilities`: the release has the feature durability.version and its configs."""
-TOPIC_TRASH: Final = "trash"
-"""In `Cluster.capabilities`: the release has the feature topic.version, and serves GET /v1/trash."""
-SCHEMA_REGISTRY: Final = "schema-registry"
-"""In `Cluster.capabilities`: the release has the built-in schema registry and accepts its settings."""
-OPTIONAL_TLS: Final = "optional-tls"
-"""In `Cluster.capabilities`: the release accepts automq.tls.allow.plaintext."""
-IMPACT_VIEW: Final = "impact"
-"""In `Cluster.capabilities`: the release serves GET /v1/impact."""
+CAPABILITIES: Final = (
+    "relay",
+    "zone-map",
+    "failover-readiness",
+    "durability",
+    "topic-policies",
+    "trash",
+    "schema-registry",
+    "optional-tls",
+    "impact",
+)
+"""What the operator and the commands of release 0.5.0 look for in a broker's response. The last two came with 0.5.0."""
 
 TOPIC_FOLLOWERS_MAX: Final = 6
 """The most rows in `TopicDurability.followers`."""
@@ -106,7 +101,7 @@ class TopicDurability(Answer):
 class ClusterDurability(Answer):
     """The default durability of topics, and the durability of the internal topics."""
 
-    is_enabled: bool = Field(description="Whether topics can choose. Always true from this release.")
+    is_enabled: bool = Field(description="Whether topics can choose. Always true.")
     default: Durability = Field(description="The durability of topics that do not set automq.durability.")
     internal: dict[str, TopicDurability] = Field(description="The internal topics that exist, by name.")
     only_zonal: tuple[str, ...] = Field(description="The internal topics that would not survive the loss of a zone.")
@@ -142,6 +137,7 @@ class Cluster(Answer):
     # Here and in `Broker`, fields have defaults so that the operator can recognise a broker that is too old for it.
     cluster_id: str
     answered_by: int = Field(description="The responding broker, which used its own copy of the metadata.")
+    release: str = Field(default="", description="That of the responding broker. Empty up to 0.5.0.")
     controller: Controller
     brokers: dict[BrokerStatus, int] = Field(description="Number of brokers in each status.")
     brokers_lost: tuple[int, ...] = Field(
@@ -174,7 +170,7 @@ class Cluster(Answer):
     managed_configs: tuple[str, ...] | None = Field(
         default=None, description="Those that the operator has set. Null from older brokers."
     )
-    capabilities: tuple[str, ...] = Field(default=(), description="Optional parts of the release, such as relay.")
+    capabilities: tuple[str, ...] = Field(default=(), description="A fixed list. Compare `release` instead.")
     durability: ClusterDurability = Field(
         default_factory=lambda: ClusterDurability(
             is_enabled=False, default=Durability.ZONAL, internal={}, only_zonal=()
@@ -182,6 +178,13 @@ class Cluster(Answer):
     )
     restored_from: RestoredFrom | None = Field(default=None, description="Null unless `automq restore` created it.")
     holds: tuple[str, ...] | None = Field(default=None, description="Of a restore or rescue. Null from older brokers.")
+
+    @property
+    def release_number(self) -> str:
+        """The responding broker's release, or "" if it is older than 0.5.0."""
+        if not self.release and self.capabilities == CAPABILITIES:
+            return LAST_WITHOUT_NUMBER
+        return self.release
 
 
 class Load(Answer):

@@ -19,7 +19,7 @@ from automq_broker.controller.log.head_store import ConfirmedHead, HeadConflict,
 from automq_broker.controller.log.snapshots import StoredSnapshot
 from automq_broker.controller.ownership import OwnershipCheck
 from automq_broker.kernel.errors import Refused
-from automq_broker.metadata import features, trash
+from automq_broker.metadata import features
 from automq_broker.metadata.records import Record
 from automq_broker.metadata.serde.head import Head, new_cluster_id
 from automq_broker.metadata.serde.record_codec import encode_batch
@@ -266,7 +266,7 @@ class ControllerLeadership:
             nonce=self.new_nonce(),
             renew_s=self._config.renew_interval_s,
             is_released=True,
-            inline=encode_batch(1, [features.of_new_cluster(), trash.of_new_cluster()]),
+            inline=encode_batch(1, [features.of_new_cluster()]),
         )
         head = replace(head, secret_verifiers=await self.ownership.verifiers_after(head))
         try:

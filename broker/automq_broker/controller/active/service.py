@@ -14,6 +14,7 @@ from automq_broker.cluster.rates import Rates
 from automq_broker.cluster.sessions import Load, Sessions, TakeoverProgress
 from automq_broker.cluster.wal_health import WalHealth
 from automq_broker.concurrency.time_slicer import Priority, run_sliced
+from automq_broker.contract import release
 from automq_broker.controller.active.bucket_loss import Heartbeat, ReturnDelays
 from automq_broker.controller.active.term import CommandOutcome, Term
 from automq_broker.controller.config import (
@@ -200,6 +201,7 @@ class MetadataService:
                 controller_id=node_id,
                 controller_endpoint=endpoint,
                 controller_features=_ranges(known()),
+                release=release.NUMBER,
             )
         own, now = self._process.identity.node_id, self._clock.monotonic()
         response = DescribeNodesResponse(
@@ -208,6 +210,7 @@ class MetadataService:
             controller_endpoint=self._process.identity.endpoint,
             seq=self._image.seq,
             controller_features=_ranges(known()),
+            release=release.NUMBER,
         )
         for node_id in sorted(self._image.state.nodes):
             load, silent_s = self.sessions.load_of(node_id), self.sessions.silent_s(node_id, now)

@@ -115,7 +115,7 @@ class FollowerLink(Link):
         self.follower = follower
         self.phase = Phase.OPENING
         self.takes_backlog = True
-        """False for a follower of release 23e1215d, whose copy only the bucket can complete."""
+        """False for a follower of release 0.5.0, whose copy only the bucket can complete."""
         self.lacks_room = False
         """Whether the backlog waits for room at the follower."""
         self._copy_id = copy_id

@@ -91,7 +91,7 @@ async def upload_copy(follower: Engine, copy: Copy, starts: Mapping[StreamId, St
             if header.base_offset != ends[stream_id]:
                 with_gap.add(stream_id)
             ends[stream_id] = Offset(header.last_offset + 1)
-    # A leader of release 23e1215d sends no backlog, and stale metadata may lack an upload. Such streams are not taken.
+    # A leader of release 0.5.0 sends no backlog, and stale metadata may lack an upload. Such streams are not taken.
     with_gap.update(stream_id for stream_id, end in ends.items() if end < copy.floors.get(stream_id, 0))
     ends = {stream_id: end for stream_id, end in ends.items() if stream_id not in with_gap}
     growing = {stream_id: starts[stream_id] for stream_id, end in ends.items() if end > starts[stream_id].committed_end}

@@ -132,9 +132,7 @@ class Linking:
             return ()
         try:
             async with asyncio.timeout(_REQUEST_TIMEOUT_S):
-                response = await self._send_request(
-                    node_id, DescribeLinkProgressRequest(link=link_name, with_stalls=True)
-                )
+                response = await self._send_request(node_id, DescribeLinkProgressRequest(link=link_name))
         except (PeerUnavailable, PeerDenied, TimeoutError):
             return ()
         return json_rows.decode(tuple[PartitionProgress, ...], bytes(response.report).decode())

@@ -4,8 +4,8 @@
 2. A follower takes over some of its partitions, or the rest are released. Each of these adds a row to `FAILOVERS`.
 3. The outage's row is deleted when the broker has stopped or serves again. Without a takeover, it leaves no history.
 
-Nothing here refuses a command or needs a commit of its own, and no rule reads these rows. A controller of release 304ba549
-does not write them, so an outage may lack its row, or have one of an earlier broker epoch. It then counts from the next change.
+Nothing here refuses a command or needs a commit of its own, and no rule reads these rows. An outage that began under
+release 0.4.0 may lack its row, or have one of an earlier broker epoch. It then counts from the next change.
 """
 
 from collections.abc import Sequence

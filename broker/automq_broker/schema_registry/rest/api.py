@@ -3,7 +3,6 @@
 Exporters, associations and encryption keys have no routes. Clients recognise a registry without them by the 404.
 """
 
-import importlib.metadata
 import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -13,6 +12,7 @@ from typing import Any, Final, TypeVar
 from urllib.parse import unquote
 
 from automq_broker.concurrency.time_slicer import Priority, run_sliced
+from automq_broker.contract import release
 from automq_broker.kernel.steps import Steps
 from automq_broker.schema_registry.rest.arguments import Arguments
 from automq_broker.schema_registry.rest.messages import BROKER, HttpError, Request, Response, encode, error_response
@@ -39,7 +39,7 @@ _CONSTANTS: Final[dict[str, object]] = {
     "": {},
     "contexts": ["."],
     "schemas/types": ["JSON", "PROTOBUF", "AVRO"],
-    "v1/metadata/version": {"version": importlib.metadata.version("automq"), "commitId": ""},
+    "v1/metadata/version": {"version": release.NUMBER, "commitId": ""},
 }
 
 

@@ -83,7 +83,7 @@ def guid_of(schema: Schema, salt: str = "") -> str:
 def guids_of(version: Version) -> tuple[str, ...]:
     """Return the GUIDs by which records may name a version.
 
-    The GUID of a schema with extras has two formulas: Confluent's, and that of release 304ba549, which covered their JSON.
+    The GUID of a schema with extras has two formulas: Confluent's, and that of release 0.4.0, which covered their JSON.
     Versions that Confluent wrote, or that were imported, have had both.
     """
     schema = version.schema

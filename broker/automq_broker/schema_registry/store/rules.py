@@ -240,7 +240,7 @@ def _similar(candidate: Candidate, versions: Sequence[Version]) -> Steps[list[Ve
 def needed_format(schema: Schema, wanted: Format) -> Format | None:
     """Return the format in which to print a stored schema for a client, or None if its text will do.
 
-    Release 304ba549 has stored .proto texts with editions and numbers such as `1e+20`, which Java cannot parse.
+    Release 0.4.0 has stored .proto texts with editions and numbers such as `1e+20`, which Java cannot parse.
     """
     if schema.type != SchemaType.PROTOBUF:
         return wanted if wanted is Format.RESOLVED and schema.type == SchemaType.AVRO and schema.references else None

@@ -136,7 +136,7 @@ class Cluster:
             return {int(number): int(entry.value) for number, entry in future.result().items()}
 
     def skipped(self, topic: str, starts: Offsets, ends: Offsets) -> dict[int, offset_gaps.Gaps]:
-        """Return the offset gaps by partition, if one may lie between these offsets. Release 304ba549 names none."""
+        """Return the offset gaps by partition, if one may lie between these offsets."""
         if not any(offset_gaps.may_have_gap(starts.get(number, 0), end) for number, end in ends.items()):
             return {}
         resource = ConfigResource(ConfigResource.Type.TOPIC, offset_gaps.PREFIX + topic)

@@ -77,7 +77,7 @@ class NodeProgress(Message):
 
 
 class DescribeNodesResponse(Message):
-    __slots__ = ("error_code", "error_message", "controller_epoch", "controller_id", "seq", "nodes", "controller_features", "controller_endpoint")
+    __slots__ = ("error_code", "error_message", "controller_epoch", "controller_id", "seq", "nodes", "controller_features", "controller_endpoint", "release")
 
     def __init__(
         self,
@@ -90,6 +90,7 @@ class DescribeNodesResponse(Message):
         nodes: list[NodeProgress] = NEW,
         controller_features: list[NodeFeature] = NEW,
         controller_endpoint: str = "",
+        release: str = "",
     ) -> None:
         self.error_code = error_code
         self.error_message = error_message
@@ -99,6 +100,7 @@ class DescribeNodesResponse(Message):
         self.nodes = [] if nodes is NEW else nodes
         self.controller_features = [] if controller_features is NEW else controller_features
         self.controller_endpoint = controller_endpoint
+        self.release = release
 
     SCHEMA = Schema(
         flexible="0+",
@@ -112,6 +114,7 @@ class DescribeNodesResponse(Message):
             Field("nodes", Array(NodeProgress), "0+", NewDefault(list)),
             Field("controller_features", Array(NodeFeature), "0+", NewDefault(list), tag=0, tagged="0+"),
             Field("controller_endpoint", "string", "0+", "", tag=1, tagged="0+"),
+            Field("release", "string", "0+", "", tag=2, tagged="0+"),
         ),
     )
 

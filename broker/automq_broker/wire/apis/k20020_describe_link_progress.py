@@ -6,23 +6,20 @@ from automq_broker.wire.schema import Field, Message, Schema
 
 
 class DescribeLinkProgressRequest(Message):
-    __slots__ = ("link", "with_stalls")
+    __slots__ = ("link",)
 
     def __init__(
         self,
         *,
         link: str = "",
-        with_stalls: bool = False,
     ) -> None:
         self.link = link
-        self.with_stalls = with_stalls
 
     SCHEMA = Schema(
         flexible="0+",
         valid="0",
         fields=(
             Field("link", "string", "0+", ""),
-            Field("with_stalls", "bool", "0+", False, tag=0, tagged="0+"),
         ),
     )
 

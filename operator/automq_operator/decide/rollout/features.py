@@ -1,6 +1,6 @@
 """Decides to raise Kafka feature levels, such as `transaction.version`, once a rolling upgrade has finished.
 
-From then on a downgrade to the previous release is impossible.
+From then on a downgrade to an earlier release is impossible.
 """
 
 from automq_broker.contract import durability

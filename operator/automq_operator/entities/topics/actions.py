@@ -127,7 +127,7 @@ async def apply(brokers: Brokers, answering: Sequence[int], steps: Collection[To
     refused: dict[UUID, Refusal] = {}
     for batch in _batches(step for step in steps if not _replicas(step)):
         refused |= await _send(brokers, answering, batch)
-    # An earlier release rejects a whole request that names replicas, which must not hold back the other topics.
+    # Release 0.5.0 rejects a whole request that names replicas, which must not hold back the other topics.
     for batch in _batches(filter(_replicas, steps)):
         try:
             refused |= await _send(brokers, answering, batch)

@@ -34,7 +34,7 @@ class Topic:
     topic_id: UUID
     partitions: int
     replicas: int | None = None
-    """None if the broker runs an earlier release."""
+    """None if the broker runs release 0.5.0."""
     configs: Mapping[str, str] = field(default_factory=dict)
     link: str = ""
     """The link that copies the topic; empty once it is promoted."""

@@ -81,12 +81,12 @@ class Snapshot:
     """By node id, the cluster id of each broker that was found serving the wrong cluster."""
     unflushed: Mapping[int, str] = field(default_factory=dict)
     """By node id, the racks of brokers that must run again because their WAL holds records (observe.brokers.unflushed)."""
-    is_durability_enabled: bool = False
-    """Whether a broker has reported that partitions are placed by durability."""
+    has_metadata: bool = False
+    """Whether a broker has responded with the cluster's metadata."""
     old_broker_pods: tuple[str, ...] = ()
     """The names of the pods whose broker is too old for this operator."""
-    supports_optional_tls: bool = False
-    """Whether the brokers can begin to change to or from TLS between them (observe.internal_tls)."""
+    is_upgraded: bool = False
+    """Whether all brokers run the desired image, and one of them responds."""
     zone_map: WantedZoneMap = field(default_factory=WantedZoneMap)
     authority: Object | None = None
     """The Secret of the cluster's own CA. `certificate` is the Secret of the certificate that this CA signed."""

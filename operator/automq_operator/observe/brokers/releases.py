@@ -6,7 +6,7 @@ not used, and the operator changes nothing while one of them runs.
 
 from collections.abc import Collection, Mapping, Sequence
 
-from automq_broker.contract import admin
+from automq_broker.contract import release
 
 from automq_operator.broker_api import Metadata
 from automq_operator.kube import Object
@@ -29,13 +29,12 @@ class OldBrokerPods:
         node_id = node_id_of(pod)
         if node_id is None or node_id not in answers:
             return pod["metadata"]["uid"] in self._uids
-        # The oldest supported release is the first that has the schema registry.
-        return admin.SCHEMA_REGISTRY not in answers[node_id].cluster.capabilities
+        return release.is_too_old(answers[node_id].cluster.release_number)
 
 
 def why_waiting(pods: Collection[str]) -> str:
     """Return the message for these pods of old brokers."""
     return (
-        f"the brokers are too old for this operator, so it runs no failover or rollout: {min(pods)} has a release without "
-        "the schema registry; roll the operator back, and upgrade the brokers with it first"
+        f"the brokers are too old for this operator, so it runs no failover or rollout: {min(pods)} has a release before "
+        f"{release.OLDEST_BESIDE}; roll the operator back, and upgrade the brokers with it first"
     )

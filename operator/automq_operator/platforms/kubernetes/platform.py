@@ -45,7 +45,6 @@ from automq_operator.observe.nodes.leases import LeaseMonitor, with_stale_unread
 from automq_operator.observe.pods import brokers as pods
 from automq_operator.observe.pods.evictable import with_evictable
 from automq_operator.observe.pods.pending_timer import PendingTimer
-from automq_operator.observe.pools import is_durability_enabled
 from automq_operator.observe.relevance import UsedObjects
 from automq_operator.observe.secrets import rotation
 from automq_operator.observe.stateful_sets import pool_of
@@ -226,9 +225,8 @@ class KubernetesPlatform:
             snapshot, astray={each: answers[each].cluster.cluster_id for each in astray(snapshot, cluster, answers)}
         )
         snapshot = self._with_zone_map(snapshot, cluster)
-        snapshot = replace(snapshot, is_durability_enabled=is_durability_enabled(self._metadata))
-        supports = internal_tls.supports_optional_tls(snapshot, cluster, answers)
-        snapshot = replace(snapshot, supports_optional_tls=supports)
+        is_upgraded = bool(answers) and internal_tls.runs_desired_image(snapshot, cluster)
+        snapshot = replace(snapshot, has_metadata=self._metadata is not None, is_upgraded=is_upgraded)
         lacks_pool = cluster.second is None and "secondPool" in snapshot.resource["spec"]
         if lacks_pool or internal_tls.stage(snapshot, cluster) is not cluster.internal_tls:
             cluster = desired_state.cluster_of(snapshot, installation, memory)

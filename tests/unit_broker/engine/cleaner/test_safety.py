@@ -1,4 +1,4 @@
-"""Tests log compaction together with merges, open transactions, retention, rescue and the previous release."""
+"""Tests log compaction together with merges, open transactions, retention, rescue and an earlier release."""
 
 import asyncio
 import dataclasses

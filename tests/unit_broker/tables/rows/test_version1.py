@@ -1,4 +1,4 @@
-"""Tables of release d1614fb7 keep the columns and values that the release gave them."""
+"""Tables of release 0.2.0 keep the columns and values that the release gave them."""
 
 import json
 from datetime import time

@@ -93,17 +93,6 @@ def test_a_new_cluster_is_ready_only_with_both_pools() -> None:
     assert world.condition("Ready")["status"] == "True"
 
 
-def test_brokers_of_304ba549_that_ignore_durability_get_no_second_pool() -> None:
-    world = KubeWorld.of()
-    world.is_durability_enabled = False
-    world.create(secondPool=S3 | {"replicas": 1}, brokers={"replicas": 1})
-    settle(world, reconciler := world.operator())
-    assert (serving(world), world.condition("PoolBlocked")["reason"]) == ([0], "BrokersTooOld")
-    world.is_durability_enabled = True
-    settle(world, reconciler)
-    assert (serving(world), world.condition("PoolBlocked")) == ([0, 500], {})
-
-
 def test_each_pool_is_scaled_and_restarted_alone() -> None:
     world, reconciler = running()
     world.has_regional_topics = True

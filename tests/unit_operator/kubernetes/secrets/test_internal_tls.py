@@ -40,8 +40,8 @@ PENDING = "TLS between brokers and on the admin port"
 
 
 @reused
-def of_304ba549(**spec):
-    """Return a cluster with TLS for clients, whose Secret and brokers are those of release 304ba549."""
+def before_the_upgrade(**spec):
+    """Return a cluster with TLS for clients, whose brokers run release 0.5.0 and have no TLS between them."""
     world = KubeWorld.of(nodes=8, zones=spec.get("zones", ("a",)))
     world.api.now = time.time() - 3600
     world.previous_images = {"automq/broker:0.1.0"}
@@ -54,7 +54,7 @@ def of_304ba549(**spec):
 
 @reused
 def upgraded(**spec):
-    world, reconciler = of_304ba549(**spec)
+    world, reconciler = before_the_upgrade(**spec)
     world.change(version="0.2.0")
     world.settle(reconciler, 200)
     return world, reconciler
@@ -113,13 +113,10 @@ def test_an_upgrade_changes_nothing_before_its_last_step_and_can_be_rolled_back(
 
 @pytest.mark.thorough
 def test_the_last_step_waits_for_the_new_brokers_and_cannot_be_taken_back():
-    world, reconciler = of_304ba549(featureUpgrades="Manual")
-    before = uids(world)
-    world.change(featureUpgrades="Automatic")
-    world.run(reconciler, 10)
-    assert uids(world) == before
-    world.change(version="0.2.0")
+    world, reconciler = before_the_upgrade(featureUpgrades="Manual")
+    world.change(version="0.2.0", featureUpgrades="Automatic")
     until(lambda: "optional" in stages(world), lambda: world.run(reconciler, 1))
+    assert {each["spec"]["containers"][0]["image"] for each in world.api.of("Pod")} == {"automq/broker:0.2.0"}
     assert world.condition("UpgradePending")["message"] == f"off until the rollout has ended: {PENDING}"
     world.change(featureUpgrades="Manual")
     run_until(world, "required", reconciler)

@@ -42,8 +42,7 @@ async function load(signal, previous) {
   for (const { node_id, load } of response.brokers) {
     for (const [time, ...rates] of load?.history ?? []) {
       const known = points.get(time);
-      // A broker of release 304ba549 does not report the leaders.
-      const leaders = load.leaders?.findLast(([since]) => since <= time)?.[1] ?? known?.leaders ?? all;
+      const leaders = load.leaders.findLast(([since]) => since <= time)?.[1] ?? known?.leaders ?? all;
       points.set(time, { rates: { ...known?.rates, [node_id]: rates }, leaders });
     }
   }

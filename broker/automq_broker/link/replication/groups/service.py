@@ -39,8 +39,6 @@ _WAITING_SHOWN_S: Final = 30.0
 _WAITING_MAX: Final = 10_000
 _REPORT_S: Final = 2.0
 _MOVE_S: Final = 15.0
-_WITH_REASONS: Final = "with reasons"
-"""In the groups of a REPORT request. Without it, a broker of release 304ba549 answers in an older form."""
 _PASSING: Final = (SourceError, NotMine, Retry, ClientFault)
 """The errors after which a later attempt may succeed."""
 
@@ -172,7 +170,7 @@ class LinkedGroups:
         owners = {each.owner for each in topic.partitions} if topic else {self._node_id}
         active = (node.node_id for node in self._metadata.state.nodes.values() if node.status is NodeStatus.ACTIVE)
         nodes = sorted({self._node_id, *active})
-        request = LinkedGroupsRequest(link=link_name, action=_Action.REPORT, groups=[_WITH_REASONS])
+        request = LinkedGroupsRequest(link=link_name, action=_Action.REPORT)
         answers = dict(
             zip(nodes, await asyncio.gather(*(self._request(n, request, _REPORT_S) for n in nodes)), strict=True)
         )
