@@ -130,10 +130,15 @@ def check_configs(kind: int, resource: str, changed: Mapping[str, str]) -> None:
 
 def retention_ms(state: StateTables, topic: Topic) -> int:
     """Return how long this topic would stay in the trash. Internal topics and a link's unpromoted copies skip it."""
-    configs = state.configs(ResourceType.TOPIC, topic.name)
-    if topic.is_internal or links.unpromoted(configs) is not None:
+    is_copy = links.unpromoted(state.configs(ResourceType.TOPIC, topic.name)) is not None
+    return 0 if is_copy else undo_ms(state, topic)
+
+
+def undo_ms(state: StateTables, topic: Topic) -> int:
+    """Return how long a removal of this topic's records can be undone."""
+    if topic.is_internal:
         return 0
-    own = _number(configs, RETENTION_CONFIG)
+    own = _number(state.configs(ResourceType.TOPIC, topic.name), RETENTION_CONFIG)
     return min(cluster_retention_ms(state), LONG_MAX if own is None else own)
 
 

@@ -95,6 +95,16 @@ class HiddenRecords:
             problems += await run_each(self._expire_one(*each) for each in due[first : first + _EXPIRIES_AT_ONCE])
         return list(filter(None, problems))
 
+    async def expire_below(self, partition: Partition, start_offset: Offset) -> None:
+        """Try once to delete the hidden records below an offset before their deadline."""
+        command = hidden.ExpireHidden(
+            stream_id=partition.stream_id,
+            start_offset=start_offset,
+            undeletions=self._undeletions(partition),
+            now_ms=self._clock.now_ms(),
+        )
+        await self._expire_one(partition, command)
+
     def _is_due(self, step: Step) -> bool:
         """SAFETY: what a restore or a rescue has brought back waits for the release of its hold, however old it is."""
         is_held = step.since_ms < restored.held_since_ms(self._metadata.state).get(Hold.RETENTION, 0)

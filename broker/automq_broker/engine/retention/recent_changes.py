@@ -75,7 +75,7 @@ class RecentChanges:
         stored = state.stored_topics.get(topic.topic_id)
         if stored is None or not features.has_undo(state) or topic.name.endswith(_REPARTITION_SUFFIX):
             return 0
-        return min(trash.retention_ms(state, stored), self.kept_ms_max())
+        return min(trash.undo_ms(state, stored), self.kept_ms_max())
 
     def tightening(self, topic: TopicRow) -> Tightening | None:
         """Return what a topic's limits were, or None unless a recent change has tightened them."""
