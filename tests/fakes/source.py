@@ -57,6 +57,11 @@ class FakeLog:
         self.batches = []
         self.start = 0
         self.end = 0
+        self.hidden = []
+        """The batches below `start` that `undelete` brings back."""
+        self.stored_start = 0
+        self.gaps = ()
+        """The ranges of offsets that a source with `is_automq` reports as skipped."""
         self.replicated = None
         """Set this to hold the high watermark below the log end."""
         self.open_transactions = {}
@@ -109,9 +114,26 @@ class FakeLog:
 
     def delete_before(self, offset):
         """Advance the start offset, as retention or DeleteRecords does. It may fall inside a batch."""
+        self.hide_before(offset)
+        self.purge()
+
+    def hide_before(self, offset):
+        """Advance the start offset so that `undelete` can lower it again, as a source with `is_automq` does."""
         self.start, self.end = offset, max(self.end, offset)
+        self.hidden += self.batches[: self._index_of(offset)]
         del self.batches[: self._index_of(offset)]
         self._cluster.wake()
+
+    def undelete(self, offset=0):
+        """Make the hidden records visible again, from an offset on."""
+        self.batches[:0] = self.hidden
+        self.hidden = []
+        self.hide_before(max(offset, self.stored_start))
+
+    def purge(self):
+        """Delete the hidden records for good."""
+        self.hidden = []
+        self.stored_start = self.start
 
     def truncate(self, offset):
         """Drop the batches that reach `offset` or beyond and raise the leader epoch, as an unclean election does."""
@@ -344,6 +366,11 @@ class FakeCluster:
         waiter.cancel()
 
 
+def _logs_of(cluster, topics):
+    present = (name for name in topics if name in cluster.topics)
+    return [(TopicPartition(name, i), log) for name in present for i, log in enumerate(cluster.topics[name].logs)]
+
+
 class FakeSources:
     """Implements `Sources` with clusters by bootstrap address. `opened` has every client, to check that they are closed."""
 
@@ -487,6 +514,15 @@ class FakeSource:
             own = {key: ConfigValue(value, True) for key, value in cluster.topics[name].configs.items()}
             found[name] = TopicConfigs(0, defaults | own)
         return await self._answer(cluster, found)
+
+    async def undeletable_starts(self, topics):
+        cluster = await self._arrive("undeletable_starts")
+        found = {key: log.stored_start for key, log in _logs_of(cluster, topics) if log.stored_start < log.start}
+        return await self._answer(cluster, found)
+
+    async def offset_gaps(self, topics):
+        cluster = await self._arrive("offset_gaps")
+        return await self._answer(cluster, {key: log.gaps for key, log in _logs_of(cluster, topics) if log.gaps})
 
     async def broker_configs(self, broker, names):
         cluster = await self._arrive("broker_configs", broker)

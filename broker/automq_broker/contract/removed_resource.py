@@ -23,9 +23,7 @@ PURGE: Final = "purge"
 
 _SUMMARY: Final = "summary"
 
-CLIENT_ADVICE: Final = (
-    "No group was moved. Share groups do not get these records again, and a standby only with `automq link recopy`."
-)
+CLIENT_ADVICE: Final = "No group was moved. Share groups do not get these records again."
 
 
 class RemovedOffsets(Answer):

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import ClassVar, Final, NamedTuple, Protocol
 
+from automq_broker.contract.offset_gaps import Gaps
 from automq_broker.kernel.errors import AutomqError
 from automq_broker.security.acls import Acl, Kind, Operation, Resource
 from automq_broker.security.quotas import Entity
@@ -292,6 +293,15 @@ class Source(Protocol):
 
     async def topic_configs(self, topics: Collection[str]) -> dict[str, TopicConfigs]:
         """Return the effective configs of each topic, including the source's broker defaults."""
+
+    async def undeletable_starts(self, topics: Collection[str]) -> dict[TopicPartition, int]:
+        """Return the lowest offset that an undeletion can bring back, for each partition that has hidden records.
+
+        Only a cluster of this broker has any.
+        """
+
+    async def offset_gaps(self, topics: Collection[str]) -> dict[TopicPartition, Gaps]:
+        """Return the skipped offsets of each partition that has some. Only a cluster of this broker has any."""
 
     async def broker_configs(self, broker: int, names: Collection[str]) -> dict[str, str | None]:
         """Return those of the named configs that a broker reports."""

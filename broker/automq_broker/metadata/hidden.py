@@ -7,7 +7,8 @@ transaction indexes, producer state and backups treat them like any others.
 1. DeleteRecords, and retention after its limits were tightened (`former_configs`), add a `Step` (HideRecords).
 2. At a step's deadline, the leader moves the stored start to it (ExpireHidden). The controller cannot, because the
    partition's producers may have to be archived first.
-3. UndeleteRecords drops steps instead, and the leaders lower their start without reopening the partitions.
+3. UndeleteRecords drops steps instead, and the leaders lower their start without reopening the partitions. A link follows its
+   source's undeletion with LowerStarts.
 
 A leader's command names the number of undeletions that it has seen, so none that was decided earlier undoes one.
 `control.hidden` has the rules of the commands.
@@ -59,6 +60,18 @@ class UndeleteRecords(Command[None]):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class LowerStarts(Command[None]):
+    """Asks the controller to make the hidden records of a link's copy visible, in each stream from its start offset on.
+
+    It counts as an undeletion. Raises NotMine if the topic is promoted.
+    """
+
+    topic_id: UUID
+    stream_ids: tuple[int, ...]
+    start_offsets: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class PurgeHidden(Command[None]):
     """Asks the controller to make a topic's hidden records due, and to let its present configs apply in full."""
 
@@ -103,6 +116,17 @@ def kept_by_undeletion(steps: tuple[Step, ...], since_ms: int) -> tuple[Step, ..
     """Return the first steps, which an undeletion leaves."""
     kept = (count for count, step in enumerate(steps, 1) if step.since_ms < since_ms or step.until_ms == PURGED)
     return steps[: max(kept, default=0)]
+
+
+def lowered(state: StateTables, stream: Stream, start_offset: int) -> tuple[Step, ...]:
+    """Return a stream's steps after its visible start has fallen to an offset, or as far as it can. Purged steps stay."""
+    steps = steps_of(state, stream)
+    start = max(start_offset, stream.start_offset, *(step.offset for step in steps if step.until_ms == PURGED))
+    if start == stream.start_offset:
+        return ()
+    below = [step for step in steps if step.offset < start]
+    last = [step._replace(offset=start) for step in steps if step.offset >= start][:1]
+    return (*below, *last)
 
 
 def undeletions(configs: Mapping[str, str]) -> int:

@@ -51,7 +51,7 @@ from automq_broker.metadata.control import (
 )
 from automq_broker.metadata.copies import ClearTakenStreams, CloseFromCopy, GrantCopyTakeover, InheritCopy, SetFollower
 from automq_broker.metadata.decision import Decision
-from automq_broker.metadata.hidden import ExpireHidden, HideRecords, PurgeHidden, UndeleteRecords
+from automq_broker.metadata.hidden import ExpireHidden, HideRecords, LowerStarts, PurgeHidden, UndeleteRecords
 from automq_broker.metadata.imports import AddToImport, BeginImport
 from automq_broker.metadata.links import (
     ChangeLinkedTopics,
@@ -91,6 +91,7 @@ _RULES: Final[dict[type, Callable[[Any, Any], Decision[Any]]]] = {
     HideRecords: hidden.hide,
     ExpireHidden: hidden.expire,
     UndeleteRecords: hidden.undelete,
+    LowerStarts: hidden.lower_starts,
     PurgeHidden: hidden.purge,
     AllocateObjectIds: objects.lease_object_ids,
     AllocateProducerIds: objects.lease_producer_ids,

@@ -13,7 +13,9 @@ from automq_broker.adapters.source.logins import LoginFiles
 from automq_broker.adapters.source.msk import is_msk_host
 from automq_broker.adapters.source.pool import Pool
 from automq_broker.adapters.source.producing import Producer
+from automq_broker.concurrency.gather import gather_or_cancel
 from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
+from automq_broker.contract import offset_gaps, removed_resource
 from automq_broker.kafka_client.connection import Address
 from automq_broker.kafka_client.properties import addresses_of
 from automq_broker.kernel.addresses import host_and_port
@@ -60,6 +62,8 @@ from automq_broker.wire.primitives import Buffer
 T = TypeVar("T")
 
 _ITEMS_PER_REQUEST: Final = 500
+_SPECIAL_REQUESTS_AT_ONCE: Final = 32
+_NO_RESOURCE: Final = (ErrorCode.INVALID_TOPIC_EXCEPTION, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 _ANY: Final = 1
 """The value of an enum in an ACL filter that matches everything."""
 _TOPIC_RESOURCE, _BROKER_RESOURCE = 2, 4
@@ -184,6 +188,43 @@ class KafkaSource:
                 found[row.resource_name] = TopicConfigs(row.error_code, values)
                 await slicer.spend(len(values))
         return found
+
+    async def undeletable_starts(self, topics: Collection[str]) -> dict[TopicPartition, int]:
+        with_hidden = await self._special_entries(removed_resource.PREFIX)
+        found = await self._special_entries_of(
+            removed_resource.PREFIX, [name for name in topics if name in with_hidden]
+        )
+        return {
+            TopicPartition(name, each.partition): each.start_offset
+            for name, entries in found.items()
+            if entries
+            for each in removed_resource.parse(entries.items()).partitions
+        }
+
+    async def offset_gaps(self, topics: Collection[str]) -> dict[TopicPartition, offset_gaps.Gaps]:
+        found = await self._special_entries_of(offset_gaps.PREFIX, list(topics))
+        return {
+            TopicPartition(name, int(index)): offset_gaps.decode(text)
+            for name, entries in found.items()
+            for index, text in entries.items()
+        }
+
+    async def _special_entries_of(self, prefix: str, topics: Sequence[str]) -> dict[str, dict[str, str]]:
+        """Return the entries of a special resource of each topic. Each needs a request of its own."""
+        found: dict[str, dict[str, str]] = {}
+        for first in range(0, len(topics), _SPECIAL_REQUESTS_AT_ONCE):
+            names = topics[first : first + _SPECIAL_REQUESTS_AT_ONCE]
+            tasks = {name: asyncio.create_task(self._special_entries(prefix + name)) for name in names}
+            await gather_or_cancel(list(tasks.values()))
+            found |= {name: task.result() for name, task in tasks.items()}
+        return found
+
+    async def _special_entries(self, resource: str) -> dict[str, str]:
+        """Return the entries of a special resource. They are empty if the source lacks the resource or its topic."""
+        error, values = (await self.topic_configs([resource]))[resource]
+        if error and error not in _NO_RESOURCE:
+            raise SourceUnavailable(f"the source does not describe {resource}: {codes.message(error)}")
+        return {name: each.value or "" for name, each in values.items()}
 
     async def broker_configs(self, broker: int, names: Collection[str]) -> dict[str, str | None]:
         request = DescribeConfigsRequest(resources=[_config_resource(_BROKER_RESOURCE, str(broker), list(names))])

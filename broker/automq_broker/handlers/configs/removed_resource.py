@@ -12,6 +12,7 @@ from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.contract.offset_gaps import distance
 from automq_broker.contract.removed_resource import PREFIX, PURGE, UNDELETE, RemovedOffsets, RemovedRecords
 from automq_broker.handlers.authorization import Operation, check_topic, topic_named
+from automq_broker.handlers.common.linked_topics import refuse_if_linked
 from automq_broker.handlers.configs.trash_resource import only_entry, read_only_row, require
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
@@ -56,6 +57,7 @@ async def act(request: IncrementalAlterConfigsRequest, context: RequestContext) 
         await services.submit(hidden.PurgeHidden(topic_id=topic.topic_id, now_ms=now_ms))
         context.log_change("removed records purged", **about)
     else:
+        refuse_if_linked(name, context)
         sets_hold = bool(found.former_configs)  # or the next check of retention would remove the records again
         await services.submit(
             hidden.UndeleteRecords(topic_id=topic.topic_id, since_ms=since_ms, sets_hold=sets_hold, now_ms=now_ms)

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from automq_broker.contract.admin.links import LinkProblem
+from automq_broker.contract.terminal import shell_command
 from automq_broker.link.control import guarantees, left_out_groups
 from automq_broker.link.control.acl_sync import NOT_ENFORCED
 from automq_broker.link.control.context import Context, Linked, listed, problem
@@ -57,6 +58,10 @@ def stalls(context: Context, link: Link, topics: Sequence[Linked], measured: Mea
         if each.row.state in (TopicState.FOLLOWING, TopicState.DRAINING) and (lag := measured.lags.get(each.name)):
             if lag.stall:
                 found.append(problem(each.name, "CopyStalled", lag.stall))
+            if lag.lacking:
+                recopy = shell_command("automq link recopy", link.name, each.name)
+                message = f"the copy lacks the source's oldest {lag.lacking} offsets. If this lasts, run `{recopy}`"
+                found.append(problem(each.name, "StartDiffers", message))
             if lag.forwarding_error:
                 found.append(problem(each.name, "ForwardingFailed", lag.forwarding_error))
     return found

@@ -8,16 +8,17 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
+from automq_broker.concurrency.time_slicer import Priority, TimeSlicer, run_sliced
 from automq_broker.contract.admin.links import LinkProblem, LinkProgress
+from automq_broker.kernel.steps import Steps
 from automq_broker.link.control.context import Context, Linked, error_name, partitions_of, problem, source_problem
 from automq_broker.link.control.discovery import discover, mismatch
 from automq_broker.link.control.topic_sync import TOPICS_PER_STEP
 from automq_broker.link.rules.groups import GroupReport
 from automq_broker.link.rules.progress import UNKNOWN, PartitionProgress
 from automq_broker.link.source import Listed, Position, SourceError, SourceMetadata, TopicPartition
-from automq_broker.metadata import links
-from automq_broker.metadata.links import Link, TopicState
+from automq_broker.metadata import hidden, links
+from automq_broker.metadata.links import EARLIEST, Link, TopicState
 from automq_broker.wire.codes import ErrorCode
 
 _SOURCE_TIMEOUT_S: Final = 8.0
@@ -54,6 +55,8 @@ class TopicLag(NamedTuple):
     forwarding_error: str
     is_unchecked: bool
     """Whether a leader must still check a compacted partition for missed tombstones before it seals."""
+    lacking: int
+    """The offsets below the copy's start that the source has, as after an undeletion there. They are not in `lag`."""
 
 
 @dataclass(kw_only=True)
@@ -75,7 +78,8 @@ class Measurement:
 
 def progress_of(lags: Sequence[TopicLag]) -> LinkProgress:
     """Return the total progress of some topics."""
-    lag, gain = sum(each.lag for each in lags), sum(each.gain_per_second for each in lags)
+    lag = sum(each.lag + each.lacking for each in lags)
+    gain = sum(each.gain_per_second for each in lags)
     return LinkProgress(
         copied_offsets=sum(each.copied for each in lags),
         lag_offsets=lag,
@@ -130,6 +134,8 @@ class Monitor:
             result.strays = dict(earlier.strays)
         starts: Mapping[TopicPartition, Listed] = {}
         ends: Mapping[TopicPartition, Listed] = {}
+        # ORDER: the copy's starts first, because they follow the source's and so are never ahead of them.
+        own_starts = await run_sliced(self._own_starts(link, topics), Priority.URGENT)
         try:
             async with asyncio.timeout(_SOURCE_TIMEOUT_S):
                 starts, ends = await self._read_source(link, topics, result)
@@ -140,14 +146,26 @@ class Monitor:
             context.leaders.cluster_progress(link.name), context.groups.report(link.name)
         )
         reported = {TopicPartition(each.topic, each.partition): each for each in progress}
+        if result.source is None or not result.source.is_automq:
+            own_starts = {}  # Kafka's start can fall for a while after an election
         slicer = TimeSlicer(priority=Priority.URGENT)
         for each in topics:
             if each.row.state not in (TopicState.PROMOTED, TopicState.DEMOTING):
-                result.lags[each.name] = self._lag(each, reported, starts, ends, earlier)
+                result.lags[each.name] = self._lag(each, reported, starts, ends, own_starts, earlier)
                 await slicer.spend(len(each.topic.partitions) * _PARTITION_COST)
         names = {each.name for each in links.all_links(context.metadata.state)}
         self._last = {name: each for name, each in self._last.items() if name in names} | {link.name: result}
         return result
+
+    def _own_starts(self, link: Link, topics: Sequence[Linked]) -> Steps[dict[TopicPartition, int]]:
+        """Return the start offsets of the copies that must begin where their source does."""
+        found = {}
+        for each in topics:
+            is_whole = link.from_ms == EARLIEST or links.is_compacted(each.topic.configs.get("cleanup.policy"))
+            for key, row in zip(each.partitions, each.topic.partitions, strict=True) if is_whole else ():
+                found[key] = hidden.visible_start(self._context.metadata.state, row.stream_id)
+            yield len(each.topic.partitions) * _PARTITION_COST
+        return found
 
     async def _read_source(
         self, link: Link, topics: Sequence[Linked], result: Measurement
@@ -187,9 +205,10 @@ class Monitor:
         reported: Mapping[TopicPartition, PartitionProgress],
         starts: Mapping[TopicPartition, Listed],
         ends: Mapping[TopicPartition, Listed],
+        own_starts: Mapping[TopicPartition, int],
         earlier: Measurement | None,
     ) -> TopicLag:
-        copied = lag = source_end = open_transactions = 0
+        copied = lag = lacking = source_end = open_transactions = 0
         lag_seconds = rate = 0.0
         leader_error = stall = forwarding_error = ""
         is_reported, is_unchecked = True, False
@@ -199,6 +218,9 @@ class Monitor:
             if progress is None:
                 progress, is_reported = self._from_metadata(linked, partition), False
             start, end = starts.get(partition, _NO_OFFSET).offset, ends.get(partition, _NO_OFFSET).offset
+            if start != UNKNOWN and start < own_starts.get(partition, 0):
+                lacking += own_starts[partition] - start
+                start = own_starts[partition]
             start = max(0, progress.source_start if start == UNKNOWN else start)
             end = max(0, progress.source_end if end == UNKNOWN else end)
             behind = max(0, end - max(progress.copied_end, start))
@@ -221,7 +243,7 @@ class Monitor:
         if earlier is not None and before is not None and (age_s := self._age_s(earlier)) > 0:
             rate -= max(0, source_end - before.source_end) / age_s
         totals = copied, lag, lag_seconds, source_end, rate, open_transactions
-        return TopicLag(*totals, leader_error, is_reported, stall, forwarding_error, is_unchecked)
+        return TopicLag(*totals, leader_error, is_reported, stall, forwarding_error, is_unchecked, lacking)
 
     def _from_metadata(self, linked: Linked, partition: TopicPartition) -> PartitionProgress:
         """Return what the metadata knows about a partition whose leader did not report: the end that is uploaded."""

@@ -324,7 +324,7 @@ def _losses(linked: Linked, measured: Measurement) -> list[api.LinkProblem]:
     if lag is None:
         return []
     if measured.source_problem is None and linked.row.state is not TopicState.FAILED:
-        message = f"loses {lag.lag} offsets, and whatever the source accepts from now on"
+        message = f"loses {lag.lag + lag.lacking} offsets, and whatever the source accepts from now on"
     else:
         message = (
             f"loses {lag.lag} known offsets, and whatever the source accepted in the last {lag.lag_seconds:.0f} s"

@@ -94,7 +94,6 @@ class Copier:
             _check_markers(follower, min(follower.source_stable, stable))
         follower.is_confirmed = True
         follower.source_start = fetched.log_start
-        follower.wanted_start = max(follower.wanted_start, fetched.log_start)
         follower.source_stable = stable if stable > fetched.log_start else -1
         follower.observe(fetched.high_watermark, now, now_ms)
 

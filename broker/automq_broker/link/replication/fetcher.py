@@ -188,9 +188,11 @@ class LinkFetcher:
         source = self._source_of(self.link)
         if unchecked := [each for each, _ in due if each.must_store_unchecked]:
             await store_unchecked(self._engine, unchecked)
-        topics = (await source.metadata({each.key.topic for each, _ in due})).topics
+        metadata = await source.metadata({each.key.topic for each, _ in due})
+        topics = metadata.topics
         unplaced = []
         for follower, generation in due:
+            follower.is_source_automq = metadata.is_automq
             if follower.generation == generation and self._has_leader(follower, topics[follower.key.topic]):
                 if follower.has_range_error or not follower.has_begun:
                     unplaced.append((follower, generation))
@@ -216,8 +218,8 @@ class LinkFetcher:
             if code := start.error or end.error or first.error:
                 self._retry_after_code(follower, code)
             elif not follower.has_begun:
-                follower.wanted_start = max(start.offset, first.offset)
-                self._start(follower, topic, follower.wanted_start, None, is_live=follower.wanted_start >= end.offset)
+                follower.lowest_start = max(start.offset, first.offset)
+                self._start(follower, topic, follower.lowest_start, None, is_live=follower.lowest_start >= end.offset)
             elif end.offset < follower.next_offset:
                 text = f"the source's log ends at offset {end.offset}, but the copy has records up to offset"
                 self._fail(follower, CopyFailed(Reason.DIVERGED, f"{text} {follower.next_offset}"))

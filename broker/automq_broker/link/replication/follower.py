@@ -60,7 +60,10 @@ class Follower:
     """The next offset to fetch. It is above the log's end while a gap has not been filled."""
     has_range_error: bool = False
     """Whether the source's log may not include the offset to fetch, so that its start and end must be looked up."""
-    wanted_start: int = 0
+    is_source_automq: bool = False
+    """Whether the source is a cluster of this broker, which can hide records and skip offsets."""
+    lowest_start: int = 0
+    """The offset at which the copy began under this leader, or the end of its latest gap. No undeletion reaches below it."""
     gap_end: int = 0
     """The end of the latest gap in the metadata. No offset below it is copied, and the log's start moves there."""
     check_below: int = NOTHING_TO_CHECK
@@ -142,6 +145,11 @@ class Follower:
         return max(self.partition.log.end_offset, self.gap_end)
 
     @property
+    def wanted_start(self) -> int:
+        """The start offset that the copy should have."""
+        return max(self.lowest_start, self.source_start)
+
+    @property
     def has_records_before_gap(self) -> bool:
         """Whether the log still has offsets that the source deleted together with a gap."""
         log = self.partition.log
@@ -159,7 +167,8 @@ class Follower:
 
     def skip_to(self, gap_end: int) -> None:
         """Take note of a gap that the metadata has."""
-        self.gap_end, self.wanted_start = max(self.gap_end, gap_end), max(self.wanted_start, gap_end)
+        self.gap_end = max(self.gap_end, gap_end)
+        self.lowest_start = max(self.lowest_start, gap_end)
 
     def stall(self, error: str, now: float) -> None:
         """Record a failed attempt to copy."""

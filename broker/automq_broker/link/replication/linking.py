@@ -55,7 +55,7 @@ class Linking:
         self.forwarder = Forwarder(
             engine=engine, followers=self._followers, source_of=self.source_of, counters=self._counters
         )
-        self._upkeep = Upkeep(engine, self._copier, self._followers.values())
+        self._upkeep = Upkeep(engine, self._copier, self._followers.values(), self.source_of)
         self._sealer = Sealer(
             engine=engine,
             followers=self._followers.values(),
@@ -67,6 +67,7 @@ class Linking:
         self._is_stopped = False
         self.add_loop("link seals", self._sealer.run)
         self.add_loop("link upkeep", self._upkeep.run)
+        self.add_loop("link deletions", self._upkeep.run_final_deletions)
         self.add_loop("link failures", self._upkeep.run_failures)
         engine.metadata.subscribe(self._applied, lambda _: self._refresh_all())
         engine.open_partitions.on_opened(self._refresh)

@@ -14,7 +14,7 @@ from automq_broker.engine.produce.appender import RECORD_OVERHEAD_BYTES
 from automq_broker.kernel.errors import Retry
 from automq_broker.link.replication.fetcher import error_name
 from automq_broker.link.replication.follower import Follower
-from automq_broker.link.replication.upkeep import follow_starts
+from automq_broker.link.replication.starts import follow_starts
 from automq_broker.link.rules.batches import fillers
 from automq_broker.link.source import Position, Source, SourceError, SourceUnsupported
 from automq_broker.metadata.links import Link, Seal, SealPartitions, TopicState

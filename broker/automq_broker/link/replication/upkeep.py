@@ -6,15 +6,16 @@ Each step compares the followers with the metadata, so a step that fails is simp
 import asyncio
 import contextlib
 import logging
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
 from automq_broker.engine.engine import Engine
-from automq_broker.kernel.errors import ClientFault, NotMine, Retry
-from automq_broker.kernel.ids import Offset
+from automq_broker.kernel.errors import NotMine, Retry
 from automq_broker.link.replication.copier import Copier
 from automq_broker.link.replication.follower import Follower
+from automq_broker.link.replication.starts import COMPARISON_S, FinalDeletions, follow_starts
+from automq_broker.link.source import Source
 from automq_broker.metadata import keyspaces, links
 from automq_broker.metadata.commands import CATCH_UP
 from automq_broker.metadata.links import UNCHECKED_MS, ChangeLinkedTopics, Gap, Link, MarkCaughtUp, TopicState
@@ -28,19 +29,6 @@ _AFTER_DELETION_S: Final = 2.0
 
 _RENEW_MS_MIN: Final = 60_000
 _RETRY_S: Final = 0.5
-
-
-async def follow_starts(engine: Engine, followers: Iterable[Follower]) -> bool:
-    """Delete the records that the source has deleted, and return whether there were any."""
-
-    async def advance(follower: Follower, start: int) -> None:
-        with contextlib.suppress(ClientFault, NotMine):
-            await engine.trimmer.advance_start(follower.partition, Offset(start))
-
-    starts = ((each, min(each.wanted_start, each.partition.log.high_watermark)) for each in followers)
-    due = [(each, start) for each, start in starts if start > each.partition.log.start_offset]
-    await asyncio.gather(*(advance(*each) for each in due))
-    return bool(due)
 
 
 async def store_gaps(engine: Engine, link: Link, source_starts: Mapping[Follower, int]) -> None:
@@ -91,10 +79,13 @@ def _topic_if_leader(engine: Engine, follower: Follower) -> TopicRow | None:
 class Upkeep:
     """Runs the background commits for this broker's linked partitions."""
 
-    def __init__(self, engine: Engine, copier: Copier, followers: Collection[Follower]) -> None:
+    def __init__(
+        self, engine: Engine, copier: Copier, followers: Collection[Follower], source_of: Callable[[Link], Source]
+    ) -> None:
         self._engine = engine
         self._copier = copier
         self._followers = followers
+        self._final_deletions = FinalDeletions(engine, followers, source_of)
         self.has_followers = asyncio.Event()
         self.has_failure = asyncio.Event()
 
@@ -105,16 +96,23 @@ class Upkeep:
             await asyncio.sleep(_CHECK_S)
             copying = [each for each in self._followers if each.may_copy and each.is_confirmed]
             with_gaps = [each for each in self._followers if each.has_records_before_gap]
-            has_deleted = await follow_starts(self._engine, dict.fromkeys([*copying, *with_gaps]))
+            has_moved = await follow_starts(self._engine, dict.fromkeys([*copying, *with_gaps]))
             if due := [each for each in copying if self._is_mark_due(each)]:
                 stream_ids = tuple(each.partition.stream_id for each in due)
                 with contextlib.suppress(Retry):
                     at_ms = min(each.reached_ms for each in due)
                     await self._engine.metadata.submit(MarkCaughtUp(stream_ids=stream_ids, at_ms=at_ms))
-            if has_deleted:
+            if has_moved:
                 await asyncio.sleep(_AFTER_DELETION_S)
             if not self._followers:
                 self.has_followers.clear()
+
+    async def run_final_deletions(self) -> None:
+        """Delete the hidden records that the source cannot undelete, forever."""
+        while True:
+            await self.has_followers.wait()
+            await asyncio.sleep(COMPARISON_S)
+            await self._final_deletions.compare()
 
     def _is_mark_due(self, follower: Follower) -> bool:
         partition = follower.partition

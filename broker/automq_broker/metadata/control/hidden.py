@@ -6,10 +6,10 @@ from typing import Final
 
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.kernel.errors import NotMine
-from automq_broker.metadata import features, former_configs, hidden
+from automq_broker.metadata import features, former_configs, hidden, links
 from automq_broker.metadata.control import streams, topics
 from automq_broker.metadata.decision import Decision
-from automq_broker.metadata.hidden import ExpireHidden, HideRecords, PurgeHidden, UndeleteRecords
+from automq_broker.metadata.hidden import ExpireHidden, HideRecords, LowerStarts, PurgeHidden, UndeleteRecords
 from automq_broker.metadata.keyspaces import Step
 from automq_broker.metadata.records import ConfigsChanged
 from automq_broker.metadata.rows import UNDELETIONS_CONFIG, ResourceType
@@ -72,6 +72,20 @@ def undelete(state: StateTables, command: UndeleteRecords) -> Decision[None]:
         upserts[HOLD_CONFIG] = str(command.now_ms)
     before = hidden.keyspace_of(topic).read(state)
     return _changed(topic, upserts, {key: hidden.kept_by_undeletion(before[key], command.since_ms) for key in before})
+
+
+def lower_starts(state: StateTables, command: LowerStarts) -> Decision[None]:
+    """Lower the visible starts of a link's copy, and refuse its leaders' commands that are still on their way."""
+    topic = topics.existing(state, command.topic_id)
+    configs = state.configs(ResourceType.TOPIC, topic.name)
+    if links.unpromoted(configs) is None:
+        raise NotMine(f"{topic.name} no longer follows a link")
+    before = hidden.keyspace_of(topic).read(state)
+    starts = zip(command.stream_ids, command.start_offsets, strict=True)
+    steps = {key: hidden.lowered(state, state.streams[key], start) for key, start in starts if key in before}
+    if all(each == before[key] for key, each in steps.items()):
+        return Decision((), None)
+    return _changed(topic, {UNDELETIONS_CONFIG: str(hidden.undeletions(configs) + 1)}, steps)
 
 
 def purge(state: StateTables, command: PurgeHidden) -> Decision[None]:

@@ -90,6 +90,7 @@ _COMMANDS: Final[tuple[tuple[int, type, str], ...]] = (
     (52, imports.AddToImport, "now_ms:q topic_id:u epochs:i starts:i objects:O gaps:i"),
     (53, trash.FinishImport, "now_ms:q topic_id:u new_topic_id:u name:s"),
     (54, copies.InheritCopy, "node_id:q broker_epoch:q leader_id:q leader_epoch:q number:q"),
+    (55, hidden.LowerStarts, "topic_id:u stream_ids:i start_offsets:i"),
 )  # fmt: skip
 """(kind, class, fields in byte order).
 

@@ -1,0 +1,156 @@
+"""A standby hides what its primary hides, follows an undeletion and a purge, and admits what it cannot bring back."""
+
+import asyncio
+
+import pytest
+from automq_broker.contract import durability
+from automq_broker.contract.admin import links as api
+from automq_broker.contract.trash import RETENTION_CONFIG
+from automq_broker.kernel.errors import NotMine
+from automq_broker.link.replication.starts import COMPARISON_S
+from automq_broker.link.source import SourceUnavailable
+from automq_broker.metadata import hidden, keyspaces
+from automq_broker.metadata.commands import SetConfigs
+from automq_broker.metadata.links import TopicState
+from automq_broker.metadata.rows import ResourceType
+from fakes.engine.link_control_world import ControlWorld, reasons, run
+
+SETTLED_S = 3 * COMPARISON_S
+
+
+class Standby(ControlWorld):
+    async def follow(self, level=durability.SAFE_LEVEL):
+        """Copy ten records of each partition from a cluster of this broker."""
+        self.source.is_automq = True
+        await self.cluster.control.submit(keyspaces.FEATURE_LEVELS.command({durability.FEATURE: level}))
+        for log in self.source_topic.logs:
+            for _ in range(10):
+                log.write([b"record"])
+        await self.create()
+        await self.until(lambda: self.row.caught_up_ms and all(self.row.caught_up_ms))
+
+    def hidden(self, index=0):
+        return hidden.offsets_of(self.state, self.streams[index])
+
+    async def hide_before(self, offset):
+        self.log.hide_before(offset)
+        await self.until(lambda: self.copy.start_offset == offset)
+
+    async def stalled(self):
+        return reasons((await self.status()).link.stalled)
+
+
+@pytest.mark.parametrize("event", ["restart", "move"])
+def test_the_copy_follows_an_undeletion_under_a_later_leader(event):
+    async def scenario(world):
+        await world.follow()
+        await world.hide_before(10)
+        await getattr(world, event)()
+        await asyncio.sleep(SETTLED_S)
+        assert (world.hidden(), await world.values()) == (range(10), [])
+        world.log.undelete()
+        await world.until(lambda: world.copy.start_offset == 0)
+        await world.assert_equal()
+        assert await world.stalled() == []
+
+    run(scenario, Standby)
+
+
+def test_an_undeletion_of_some_records_shows_no_others():
+    async def scenario(world):
+        await world.follow()
+        world.source.log("t", 1).hide_before(5)
+        await world.hide_before(8)
+        world.log.undelete(3)
+        await world.until(lambda: world.copy.start_offset != 8)
+        assert (world.hidden(0), world.hidden(1)) == (range(3), range(5))
+
+    run(scenario, Standby, partitions=2)
+
+
+def test_what_the_source_has_deleted_for_good_or_purged_is_deleted_here():
+    async def scenario(world):
+        await world.follow()
+        world.log.delete_before(3)
+        await world.hide_before(7)
+        await asyncio.sleep(SETTLED_S)
+        assert world.hidden() == range(3, 7)
+        world.log.purge()
+        await asyncio.sleep(SETTLED_S)
+        assert (world.hidden().start, world.hidden().stop) == (7, 7)
+
+    run(scenario, Standby)
+
+
+def test_one_answer_that_finds_records_neither_hidden_nor_visible_deletes_nothing():
+    async def scenario(world):
+        await world.follow()
+        await world.hide_before(10)
+        await asyncio.sleep(SETTLED_S)
+        asked = world.source.calls["undeletable_starts"]
+        world.log.stored_start = 10
+        await world.until(lambda: world.source.calls["undeletable_starts"] > asked)
+        world.log.stored_start = 0
+        await asyncio.sleep(SETTLED_S)
+        assert world.hidden() == range(10)
+
+    run(scenario, Standby)
+
+
+def test_hidden_records_can_be_undeleted_after_a_failover():
+    async def scenario(world):
+        await world.follow()
+        await world.hide_before(10)
+        world.source.error = SourceUnavailable("the source is gone")
+        await world.other.act(api.FailoverRequest(link="old", pattern=".*", accept_loss=True))
+        await world.until(lambda: world.row.state is TopicState.PROMOTED)
+        topic_id = world.topic.topic_id
+        late = hidden.LowerStarts(topic_id=topic_id, stream_ids=tuple(world.streams), start_offsets=(0,))
+        with pytest.raises(NotMine):
+            await world.cluster.control.submit(late)
+        await world.cluster.control.submit(
+            hidden.UndeleteRecords(topic_id=topic_id, since_ms=0, sets_hold=False, now_ms=0)
+        )
+        await world.until(lambda: world.copy.start_offset == 0)
+        assert len(await world.values()) == 10
+
+    run(scenario, Standby)
+
+
+@pytest.mark.parametrize("cause", ["gap", "hidden before the link", "no trash", "unfinished upgrade", "purged here"])
+def test_a_copy_that_cannot_follow_an_undeletion_is_stalled(cause):
+    async def scenario(world):
+        if cause == "hidden before the link":
+            world.log.write([b"never copied"] * 10)
+            world.log.hide_before(10)
+        if cause == "no trash":
+            off = {RETENTION_CONFIG: "0"}
+            await world.cluster.control.submit(
+                SetConfigs(resource_type=ResourceType.BROKER, resource_name="", upserts=off)
+            )
+        await world.follow(durability.COPY_LEVEL if cause == "unfinished upgrade" else durability.SAFE_LEVEL)
+        if cause == "gap":
+            await world.hide_before(5)
+            world.log.write([b"never copied"])
+        start = 11 if cause == "gap" else 10
+        await world.hide_before(start)
+        if cause == "purged here":
+            await world.cluster.control.submit(hidden.PurgeHidden(topic_id=world.topic.topic_id, now_ms=0))
+        assert await world.stalled() == []
+        world.log.undelete()
+        await asyncio.sleep(SETTLED_S)
+        assert (world.copy.start_offset, await world.stalled()) == (start, [("t", "StartDiffers")])
+        assert (await world.status()).link.progress.lag_offsets == start
+
+    run(scenario, Standby)
+
+
+def test_records_that_kafka_deletes_are_not_kept():
+    async def scenario(world):
+        await world.follow()
+        world.source.is_automq = False
+        await world.restart()
+        await world.hide_before(10)
+        assert not world.hidden()
+
+    run(scenario, Standby)
