@@ -69,6 +69,7 @@ def test_a_removal_shows_its_acls_and_takes_no_others(run):
         ("--principal User:a --operation Read --topic shop-*", "Use the prefix 'shop-'"),
         ("--principal User:a --operation Read --topic t --host example.com", "matches no client"),
         ("--principal a --operation Read --topic t", "write User:NAME"),
+        ("--principal User:a --principal User:temp-* --deny --operation Read --topic t", "not a wildcard"),
         ("--principal User:a --operation Write --group g", "--group needs an --operation from Read"),
         ("--principal User:a --consumer --topic t", "--consumer needs --group"),
     ],
@@ -80,11 +81,12 @@ def test_an_acl_without_effect_is_refused(run, words, advice):
 def test_an_acl_without_effect_can_be_removed(broker, run):
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
     (added,) = admin.create_acls(
-        [AclBinding("topic", "old-*", "literal", "User:cy", "nowhere", "read", "allow")]
+        [AclBinding("topic", "old-*", "literal", "User:cy*", "nowhere", "read", "allow")]
     ).values()
     added.result(30)
-    assert len(run("acl remove --topic old-* --host nowhere --yes --json").json) == 1
-    assert run("acl list --principal User:cy --json").json == []
+    assert len(run("acl list --principal User:cy* --json").json) == 1
+    assert len(run("acl remove --principal User:cy* --topic old-* --host nowhere --yes --json").json) == 1
+    assert run("acl list --principal User:cy* --json").json == []
 
 
 def test_quotas_of_one_entity_leave_the_others_alone(run):
@@ -92,6 +94,8 @@ def test_quotas_of_one_entity_leave_the_others_alone(run):
     run("quota set --user shop --default client-id consumer_byte_rate=5")
     assert "must be greater than 0" in run("quota set --user shop producer_byte_rate=0", 1).err
     assert "producer_byte_rate" in run("quota set --user shop producer_rate=1", 2).err
+    assert "not a wildcard" in run("quota set --user shop-* producer_byte_rate=1", 2).err
+    assert "extra User:" in run("quota set --user User:shop producer_byte_rate=1", 2).err
     shown = " ".join(run("quota list").out.split())
     assert "shop producer_byte_rate 10485760 shop request_percentage 12.5 shop (default) consumer_byte_rate 5" in shown
     run("quota remove --user shop request_percentage")

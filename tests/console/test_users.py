@@ -105,6 +105,37 @@ def test_quotas_are_set_and_removed_one_by_one(root: Visit) -> None:
     assert quotas_of(root, entity) == {"request_percentage": 12.5}
 
 
+def test_a_mistaken_name_gets_acls_and_quotas_only_while_a_user_has_it(secured: SecuredBroker, root: Visit) -> None:
+    acl = {"principal": "User:ali*", **READ_OPEN}
+    entity = {"user": "ali*"}
+    quota = {"entity": entity, "quotas": {"producer_byte_rate": 1024}}
+    for name, request in (("create-acls", {"acls": [acl]}), ("set-quotas", quota)):
+        status, refusal = root.attempt(name, **request)
+        assert status == 400
+        assert "not a wildcard" in refusal["detail"]
+    assert not acls_of(secured, "ali*")
+
+    root.ask("create-user", user="ali*", password=PASSWORD, mechanism="SCRAM-SHA-256")
+    root.ask("create-acls", acls=[acl])
+    root.ask("set-quotas", **quota)
+    root.ask("delete-user", user="ali*")
+    assert acls_of(secured, "ali*")
+    assert quotas_of(root, entity) == quota["quotas"]
+
+    root.ask("delete-acl", **acl)
+    root.ask("set-quotas", entity=entity, quotas={"producer_byte_rate": None})
+    assert not acls_of(secured, "ali*")
+    assert not quotas_of(root, entity)
+
+
+def test_a_mistaken_name_is_explained_to_a_user_who_may_not_list_users(secured: SecuredBroker) -> None:
+    visit = secured.user("limiter")
+    secured.allow("limiter", "ALTER_CONFIGS", "BROKER", "kafka-cluster")
+    status, refusal = visit.attempt("set-quotas", entity={"user": "User:shop"}, quotas={"producer_byte_rate": 1})
+    assert status == 400
+    assert "extra User:" in refusal["detail"]
+
+
 def test_each_list_needs_its_own_permission(secured: SecuredBroker) -> None:
     visit = secured.user("auditor")
     secured.allow("auditor", "DESCRIBE_CONFIGS", "BROKER", "kafka-cluster")

@@ -24,14 +24,17 @@ from automq_broker.security.acls import (
     ANYBODY,
     ANYWHERE,
     CLUSTER_NAME,
-    EVERY,
     OPERATIONS,
     Acl,
+    AclIndex,
     Kind,
     Operation,
     Pattern,
     Permission,
+    applies_to_host,
+    applies_to_operation,
 )
+from automq_broker.security.addresses import address_range, is_in_range, peer_address
 from automq_broker.wire.apis import k30_create_acls as k30
 from automq_broker.wire.apis import k31_delete_acls as k31
 
@@ -64,29 +67,52 @@ class _Selection:
         of_roles = [each for role in self.roles for its, given in _ROLES[role].items() if its == kind for each in given]
         return [*self.operations, *of_roles]
 
-    def matches(self, acl: Acl, *, is_exact: bool) -> bool:
-        """Whether an ACL is selected. Unless `is_exact`, so are deny rules, wildcards and prefixes that apply too."""
+    def names(self, acl: Acl) -> bool:
+        """Whether the command line names exactly this ACL."""
         return (
-            (not self.principals or acl.principal in self.principals or (not is_exact and acl.principal == ANYBODY))
-            and (not self.hosts or acl.host in self.hosts or (not is_exact and acl.host == ANYWHERE))
-            and (acl.permission == self.permission or (not is_exact and acl.permission == Permission.DENY))
-            and (
-                not (self.operations or self.roles)
-                or acl.operation in self.operations_on(acl.kind)
-                or (not is_exact and acl.operation == ALL)
-            )
-            and self._has_resource(acl, is_exact=is_exact)
+            (not self.principals or acl.principal in self.principals)
+            and (not self.hosts or acl.host in self.hosts)
+            and acl.permission == self.permission
+            and (not (self.operations or self.roles) or acl.operation in self.operations_on(acl.kind))
+            and (not self.resources or (acl.kind, acl.name, acl.pattern) in self.resources)
+            and self._has_pattern(acl)
         )
 
-    def _has_resource(self, acl: Acl, *, is_exact: bool) -> bool:
-        if not self.resources:
-            return not self.is_prefixed or acl.pattern == Pattern.PREFIXED
-        if is_exact:
-            return (acl.kind, acl.name, acl.pattern) in self.resources
-        names = [name for kind, name, _ in self.resources if kind == acl.kind]
-        if acl.pattern == Pattern.PREFIXED:
-            return any(name.startswith(acl.name) for name in names)
-        return any(acl.name in (name, EVERY) for name in names)
+    def applying(self, acls: Sequence[Acl]) -> list[Acl]:
+        """Return the ACLs that the authorizer applies to the named principals, hosts, operations and resources."""
+        if self.resources:
+            index = AclIndex(acls)
+            patterns = [pattern for kind, name, _ in self.resources for pattern in index.covering((kind, name))]
+            covering = {acl for pattern in patterns for own in pattern.values() for acl in own}
+            acls = [acl for acl in acls if acl in covering]
+        return [acl for acl in acls if self._applies(acl)]
+
+    def _applies(self, acl: Acl) -> bool:
+        has_operation = any(applies_to_operation(acl, each) for each in self.operations_on(acl.kind))
+        return (
+            (not self.principals or acl.principal in (*self.principals, ANYBODY))
+            and (not self.hosts or any(_applies_to_hosts(acl, each) for each in self.hosts))
+            and acl.permission in (self.permission, Permission.DENY)
+            and (not (self.operations or self.roles) or has_operation)
+            and self._has_pattern(acl)
+        )
+
+    def _has_pattern(self, acl: Acl) -> bool:
+        """Without a resource, --prefixed selects all prefixes."""
+        return bool(self.resources) or not self.is_prefixed or acl.pattern == Pattern.PREFIXED
+
+
+def _applies_to_hosts(acl: Acl, hosts: str) -> bool:
+    """Whether an ACL applies to an address, or to a part of a range. Ranges overlap if one contains the other's start."""
+    return (
+        applies_to_host(acl, _first_address(hosts)) or is_in_range(_first_address(acl.host), hosts) or acl.host == hosts
+    )
+
+
+def _first_address(hosts: str) -> str:
+    if (found := address_range(hosts)) is not None:
+        return str(found.network_address)
+    return peer_address(hosts) or hosts
 
 
 def _selection_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -149,9 +175,9 @@ def command() -> None:
 def list_acls(cluster: Cluster, selection: _Selection, as_json: bool) -> None:
     """List ACLs.
 
-    A filter also shows the wildcards, prefixes and deny rules that match.
+    A filter shows every ACL that applies, including wildcards, prefixes, ranges, implied operations and deny rules.
     """
-    _show([acl for acl in _stored(cluster) if selection.matches(acl, is_exact=False)], as_json)
+    _show(selection.applying(_stored(cluster)), as_json)
 
 
 @command.command(epilog="\b\nExamples:\n  automq acl add --principal User:alice --producer --topic orders- --prefixed")
@@ -164,6 +190,8 @@ def add(cluster: Cluster, selection: _Selection, as_json: bool) -> None:
     Options with a value can be repeated. An ACL that could never apply is refused.
     """
     acls = _new_acls(selection)
+    if mistake := run_call(cluster.with_deadline(), users.principal_mistake, selection.principals):
+        raise click.UsageError(mistake)
     run_call(cluster.with_deadline(), _create, acls)
     _show(acls, as_json, "Added")
 
@@ -180,7 +208,7 @@ def remove(cluster: Cluster, selection: _Selection, yes: bool, as_json: bool) ->
     """
     if not selection.principals and not selection.resources:
         raise click.UsageError("name a --principal or a resource, such as --topic")
-    acls = [acl for acl in _stored(cluster) if selection.matches(acl, is_exact=True)]
+    acls = [acl for acl in _stored(cluster) if selection.names(acl)]
     if not acls:
         raise Refused("no ACL matches. A prefix needs --prefixed and a deny rule --deny; see `automq acl list`")
     if not yes:
@@ -200,9 +228,6 @@ def _new_acls(selection: _Selection) -> list[Acl]:
         raise click.UsageError(f"--{selection.roles[0]} needs --topic")
     if "consumer" in selection.roles and all(kind is not Kind.GROUP for kind, _, _ in selection.resources):
         raise click.UsageError("--consumer needs --group. For a consumer without a group, use --operation Read")
-    for principal in selection.principals:
-        if not principal.startswith("User:") or principal == "User:":
-            raise click.UsageError(f"the principal {principal!r} matches no client; write User:NAME")
     acls = []
     for (kind, name, pattern), host in product(selection.resources, selection.hosts or [ANYWHERE]):
         if mistake := mistake_in(kind, name, pattern, host):

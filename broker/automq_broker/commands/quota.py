@@ -77,13 +77,13 @@ def set_quotas(cluster: Cluster, entity: _Entity, values: tuple[str, ...], as_js
     QUOTA is producer_byte_rate, consumer_byte_rate, request_percentage or controller_mutation_rate. An IP address has only
     connection_creation_rate.
     """
-    if str(entity.get(USER)).startswith("User:"):
-        raise click.UsageError("--user takes the name without User:")
     quotas = {
         _NAMES(name): _value(name, text)
         for name, text in pairs(tuple(",".join(values).split(",")), "the quota").items()
     }
-    _change(cluster, _required(entity), quotas)
+    if mistake := run_call(cluster.with_deadline(), users.entity_mistake, _required(entity)):
+        raise click.UsageError(mistake)
+    _change(cluster, entity, quotas)
     _show([{"entity": entity, "quotas": quotas}], as_json, "Set")
 
 

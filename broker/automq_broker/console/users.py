@@ -2,7 +2,7 @@
 
 import asyncio
 import secrets
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Iterable, Mapping
 from typing import Annotated, Any, Final, Literal
 
 from pydantic import Field
@@ -12,11 +12,13 @@ from automq_broker.console.kafka.client import Client
 from automq_broker.console.rights import denied
 from automq_broker.console.values import ROW_COST, EmptyRequest, Json, Name
 from automq_broker.contract.admin import Question
+from automq_broker.contract.user_names import PRINCIPAL_PREFIX
 from automq_broker.kafka_client.connection import checked
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.kernel.steps import mapped
 from automq_broker.security import scram
-from automq_broker.security.acl_mistakes import mistake_in
+from automq_broker.security.acl_mistakes import mistake_in, mistake_in_principal, mistake_in_quota_name
+from automq_broker.security.quotas import USER
 from automq_broker.wire.apis import k29_describe_acls as k29
 from automq_broker.wire.apis import k30_create_acls as k30
 from automq_broker.wire.apis import k31_delete_acls as k31
@@ -220,11 +222,47 @@ async def _upsert(client: Client, request: SetPassword, mechanism: scram.Mechani
     checked((await client.send_request(k51.AlterUserScramCredentialsRequest(upsertions=[upsertion]))).results[0])
 
 
+async def principal_mistake(client: Client, principals: Iterable[str]) -> str | None:
+    """Return why one of these principals of new ACLs would match no client, or None."""
+    for principal in dict.fromkeys(principals):
+        mistake = mistake_in_principal(principal)
+        if mistake is None:
+            continue
+        if not principal.startswith(PRINCIPAL_PREFIX):
+            return mistake
+        if not await _has_password(client, principal.removeprefix(PRINCIPAL_PREFIX)):
+            return mistake
+    return None
+
+
+async def entity_mistake(client: Client, entity: Mapping[Any, str | None]) -> str | None:
+    """Return why a quota for this entity would limit no client, or None."""
+    for kind, name in entity.items():
+        if name is None:
+            continue
+        mistake = mistake_in_quota_name(kind, name)
+        if mistake and not (kind == USER and await _has_password(client, name)):
+            return mistake
+    return None
+
+
+async def _has_password(client: Client, user: str) -> bool:
+    """Whether the user is known to have a SCRAM credential. Such a user can log in, however unusual its name is."""
+    try:
+        return bool(user and await _credentials_of(client, user))
+    except ClientFault as fault:
+        if fault.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            return False
+        raise
+
+
 async def create_acls(client: Client, request: CreateAcls) -> Json:
     """Create ACLs. One that already exists is not an error. If one would match nothing, none is created."""
     for acl in request.acls:
         if mistake := mistake_in(acl.resource_type, acl.resource_name, acl.pattern_type, acl.host):
             raise ClientFault(ErrorCode.INVALID_REQUEST, mistake)
+    if mistake := await principal_mistake(client, [acl.principal for acl in request.acls]):
+        raise ClientFault(ErrorCode.INVALID_REQUEST, mistake)
     creations = [
         k30.AclCreation(
             resource_type=acl.resource_type,
@@ -258,7 +296,13 @@ async def delete_acl(client: Client, acl: Acl) -> Json:
 
 
 async def set_quotas(client: Client, request: SetQuotas) -> Json:
-    """Set or remove the given quotas of an entity atomically. Its other quotas are unchanged."""
+    """Set or remove the given quotas of an entity atomically. Its other quotas are unchanged.
+
+    An entity that matches no client gets no quota, but its quotas can be removed.
+    """
+    is_removal = all(value is None for value in request.quotas.values())
+    if not is_removal and (mistake := await entity_mistake(client, request.entity)):
+        raise ClientFault(ErrorCode.INVALID_REQUEST, mistake)
     entry = k49.AlterClientQuotasRequestEntryData(
         entity=[
             k49.AlterClientQuotasRequestEntityData(entity_type=kind, entity_name=name)

@@ -14,6 +14,7 @@ It imports no other broker package.
 - `capacity`: measured CPU cost per batch and per byte, used by `cost` and for the operator's CPU request.
 - `zones`: the syntax of the zone hint in `client.id` and of the map from CIDR ranges to zones.
 - `durability_report`: a topic's durability in DescribeConfigs, and the sentences that describe it.
+- `user_names`: mistakes in a user's name that the commands, the console and the operator report.
 - `terminal`: escaping of users' text for terminals, and quoting for the shell commands that messages suggest.
 - `lazy_command`: a subcommand of `automq` that is listed without being imported.
 - `http_hosts` and `private_files`: the Host headers that a port without a login accepts, and the modes of new data.

@@ -144,7 +144,7 @@ def parse_acl(text: str) -> Acl:
     return Acl(*fields)
 
 
-_IMPLIED_BY: Final = {
+_IMPLIED_BY: Final[Mapping[int, set[int]]] = {
     Operation.DESCRIBE: {ALL, Operation.DESCRIBE, Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER},
     Operation.DESCRIBE_CONFIGS: {ALL, Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS},
 }
@@ -314,7 +314,11 @@ class AclAuthorizer:
 
     def _decide_any(self, principal: str, host: str, operation: Operation, kind: Kind) -> bool:
         named = self._index.of_principal(principal) + self._index.of_principal(ANYBODY)
-        own = [acl for acl in named if acl.kind == kind and acl.operation in (ALL, operation) and _is_from(acl, host)]
+        own = [
+            acl
+            for acl in named
+            if acl.kind == kind and acl.operation in (ALL, operation) and applies_to_host(acl, host)
+        ]
         denied = {(acl.pattern, acl.name) for acl in own if acl.permission == Permission.DENY}
         if (Pattern.LITERAL, EVERY) in denied:
             return False
@@ -328,13 +332,13 @@ class AclAuthorizer:
         covering = self._index.covering(resource)
         if not covering:
             return self._allows_by_default
-        is_allowed, enough = False, _IMPLIED_BY.get(operation, (ALL, operation))
+        is_allowed = False
         for pattern in covering:
             for acl in (*pattern.get(principal, ()), *pattern.get(ANYBODY, ())):
-                if acl.operation in enough and _is_from(acl, host):
+                if applies_to_operation(acl, operation) and applies_to_host(acl, host):
                     if acl.permission == Permission.ALLOW:
                         is_allowed = True
-                    elif acl.permission == Permission.DENY and acl.operation in (ALL, operation):
+                    elif acl.permission == Permission.DENY:
                         return False
         return is_allowed
 
@@ -343,7 +347,14 @@ _cached_peer_address: Final = lru_cache(maxsize=4096)(peer_address)
 _cached_is_in_range: Final = lru_cache(maxsize=4096)(is_in_range)
 
 
-def _is_from(acl: Acl, host: str) -> bool:
+def applies_to_operation(acl: Acl, operation: int) -> bool:
+    """Whether an ACL allows or denies an operation, also by implication."""
+    if acl.operation in (ALL, operation):
+        return True
+    return acl.permission == Permission.ALLOW and acl.operation in _IMPLIED_BY.get(operation, ())
+
+
+def applies_to_host(acl: Acl, host: str) -> bool:
     """Whether an ACL applies to a client's host. Kafka writes IPv6 addresses in full, so they are normalised."""
     if "/" in acl.host:
         return _cached_is_in_range(host, acl.host)

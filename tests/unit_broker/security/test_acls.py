@@ -173,7 +173,7 @@ def test_a_change_and_a_decision_do_not_read_other_principals_acls(monkeypatch: 
     changing.refresh()
     own, parsed, checked = Acl(2, "t", 3, ANN, "*", 3, 3), [], []
     monkeypatch.setattr(acl_module, "parse_acl", lambda text: parsed.append(text) or own)
-    monkeypatch.setattr(acl_module, "_is_from", lambda acl, _host: checked.append(acl) or True)
+    monkeypatch.setattr(acl_module, "applies_to_host", lambda acl, _host: checked.append(acl) or True)
     stored = {**stored, own.text(): ""}
     assert changing.allows(ANN, HOST, Operation.READ, Resource(Kind.TOPIC, "t"))
     assert changing.allows_any(ANN, HOST, Operation.READ, Kind.TOPIC)

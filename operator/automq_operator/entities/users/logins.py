@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from automq_broker.contract import admin
+from automq_broker.contract.user_names import mistake_in_user_name
 
 from automq_operator import kube, names
 from automq_operator.act.signing import sign
@@ -136,6 +137,10 @@ class Logins:
         """
         kind, rights = user.spec.authentication.type, actions.wanted(user.uid, user.about, user.spec)
         if kind in ("Certificate", "OAuth"):
+            # The ACLs are still stored: they only allow, and an identity provider may really issue such a name.
+            if user.about != "*" and (mistake := mistake_in_user_name(user.about)):
+                advice = "The username cannot be changed, so replace this resource."
+                return ReadyCondition(False, "InvalidUsername", f"{mistake} {advice}"), rights
             how = "logs in by a token" if kind == "OAuth" else "logs in by a certificate"
             is_taken = _listener(cluster, user.spec, self._served) is not None
             return (_ready(cluster, how) if is_taken else _no_listener(cluster, user.spec)), rights

@@ -259,6 +259,23 @@ def test_external_certificate_needs_a_listener_that_accepts_its_name(listener: O
     assert kafka.may("CN=app", Operation.READ, "orders-eu")
 
 
+@pytest.mark.parametrize(
+    ("kind", "name", "reason"),
+    [
+        ("Certificate", "CN=app, O=Example", "InvalidUsername"),
+        ("OAuth", "temp-*", "InvalidUsername"),
+        ("ScramSha512", "temp-*", "AsWanted"),
+    ],
+)
+def test_a_name_that_matches_nobody_is_reported_unless_the_operator_creates_its_login(
+    kafka: Users, kind: str, name: str, reason: str
+) -> None:
+    kafka.apply("app", username=name, authentication={"type": kind}, allow=READS)
+    kafka.reconcile()
+    assert kafka.ready_condition("app")[1] == reason
+    assert kafka.may(name, Operation.READ, "orders-eu")
+
+
 @pytest.mark.thorough
 @pytest.mark.skip_in_ci
 def test_two_hundred_idle_users_cost_no_write_and_few_requests(kafka: Users) -> None:
