@@ -78,6 +78,21 @@ class ImportAdmin(Client):
         self.counts["imports"] += 1
         return True
 
+    async def finish(self) -> bool:
+        """Resume the import until it has finished. Return False if two attempts in a row have copied nothing."""
+        idle_attempts = 0
+        while idle_attempts < 2:
+            before = self._copied_offsets()
+            if await self.attempt(LIVENESS_S):
+                return True
+            idle_attempts = 0 if self._copied_offsets() > before else idle_attempts + 1
+        return False
+
+    def _copied_offsets(self) -> int:
+        """An import fills its topic in the trash."""
+        state = self.scene.world.truth.state
+        return sum(each.committed_end for each in state.streams.values() if each.topic_id in state.trash)
+
     async def _send(self, request: Any) -> Any:
         if brokers := self.scene.world.answering():
             process = self.rng.choice(brokers)
@@ -133,5 +148,5 @@ class ImportsRun(PointsRun):
 
     async def _end(self) -> None:
         await super()._end()
-        if not (await self._imports.attempt(LIVENESS_S) or await self._imports.attempt(LIVENESS_S)):
+        if not await self._imports.finish():
             raise Violation("P7: no import succeeds after the heal")

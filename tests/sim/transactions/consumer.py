@@ -43,7 +43,11 @@ class CommittedConsumer(Client):
     async def read_everything(self) -> None:
         """Read from the start to the high watermark, which the last stable offset must reach."""
         for key in self._topic.all_keys():
+            reached = 0
             while not await self._fetch(key):
+                if self._positions[key[1]] > reached:
+                    reached = self._positions[key[1]]
+                    self.scene.progressed()
                 await asyncio.sleep(0.1)
 
     async def _fetch(self, key: Key) -> bool:

@@ -1,6 +1,5 @@
 """Runs one seed with transactions. Other seeds cover lost objects, garbage and bursts."""
 
-import asyncio
 from dataclasses import replace
 from unittest.mock import patch
 
@@ -112,7 +111,7 @@ class TransactionRun(ClusterRun):
         """Check twice, with a restart in between, that open transactions end, all is readable and each producer commits."""
         self._scene.is_ending = False
         try:
-            async with asyncio.timeout(4 * LIVENESS_S):
+            async with self._scene.stall_timeout(4 * LIVENESS_S):
                 await self._setup.make_topics()
                 await self._check_everything()
                 for producer in self._producers:

@@ -88,7 +88,7 @@ class _TrashRun(Run):
         """Delete every topic and restart a broker. Then restore and check all topics, and purge them."""
         self._scene.is_ending = False
         try:
-            async with asyncio.timeout(4 * LIVENESS_S):
+            async with self._scene.stall_timeout(4 * LIVENESS_S):
                 await self._setup.run()
                 await self._admin.make_topic()
                 await self._check_everything()

@@ -1,6 +1,8 @@
 """Shared code of the simulated clients: the known topics, access to a broker, and the check of error codes."""
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from random import Random
 from uuid import UUID
@@ -50,6 +52,27 @@ class Scene:
     topics: list[TopicModel] = field(default_factory=list)
     is_ending: bool = False
     is_healed: bool = False
+    _stall_timeouts: list[tuple[asyncio.Timeout, float]] = field(default_factory=list, init=False)
+
+    @asynccontextmanager
+    async def stall_timeout(self, timeout_s: float) -> AsyncIterator[None]:
+        """Raise TimeoutError after `timeout_s` without a call of `progressed`.
+
+        A fixed deadline does not suit a check that reads: with a block cache of a few KiB, a whole log takes minutes.
+        """
+        async with asyncio.timeout(timeout_s) as timeout:
+            self._stall_timeouts.append((timeout, timeout_s))
+            try:
+                yield
+            finally:
+                self._stall_timeouts.remove((timeout, timeout_s))
+
+    def progressed(self) -> None:
+        """Restart every `stall_timeout`, because a finite piece of work has advanced."""
+        now = asyncio.get_running_loop().time()
+        for timeout, timeout_s in self._stall_timeouts:
+            if not timeout.expired():
+                timeout.reschedule(now + timeout_s)
 
     def live_keys(self) -> list[Key]:
         """Partitions of topics that exist for certain."""

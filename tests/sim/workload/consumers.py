@@ -35,11 +35,10 @@ class Consumer(Client):
     async def read_to_end(self, key: Key, timeout_s: float) -> None:
         """Read from the start to the high watermark. Raises TimeoutError after `timeout_s` without progress."""
         self._positions[key] = 0
-        loop = asyncio.get_running_loop()
-        async with asyncio.timeout(timeout_s) as timeout:
+        async with self.scene.stall_timeout(timeout_s):
             while not self.scene.history.of(key).is_deleted:
                 if await self._read_on(key, wait=False):
-                    timeout.reschedule(loop.time() + timeout_s)
+                    self.scene.progressed()
                 elif self._is_at_end(key):
                     return
                 else:
