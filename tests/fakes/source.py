@@ -278,6 +278,7 @@ class FakeCluster:
     def __init__(self, *, brokers=1, cluster_id="source-cluster", rng=None):
         self.cluster_id = cluster_id
         self.is_automq = False
+        self.waiting_compactions = set()
         self.is_msk = False
         self.brokers = list(range(1, brokers + 1))
         self.rng = rng or Random(0)
@@ -519,6 +520,10 @@ class FakeSource:
         cluster = await self._arrive("undeletable_starts")
         found = {key: log.stored_start for key, log in _logs_of(cluster, topics) if log.stored_start < log.start}
         return await self._answer(cluster, found)
+
+    async def waiting_compactions(self, topics):
+        cluster = await self._arrive("waiting_compactions")
+        return await self._answer(cluster, cluster.waiting_compactions.intersection(topics))
 
     async def offset_gaps(self, topics):
         cluster = await self._arrive("offset_gaps")

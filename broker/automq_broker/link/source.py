@@ -300,6 +300,12 @@ class Source(Protocol):
         Only a cluster of this broker has any.
         """
 
+    async def waiting_compactions(self, topics: Collection[str]) -> set[str]:
+        """Return the topics that became compacted so recently that their log cleaner still waits.
+
+        Only a cluster of this broker has any.
+        """
+
     async def offset_gaps(self, topics: Collection[str]) -> dict[TopicPartition, Gaps]:
         """Return the skipped offsets of each partition that has some. Only a cluster of this broker has any."""
 

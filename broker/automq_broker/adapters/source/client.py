@@ -201,6 +201,11 @@ class KafkaSource:
             for each in removed_resource.parse(entries.items()).partitions
         }
 
+    async def waiting_compactions(self, topics: Collection[str]) -> set[str]:
+        found = await self._special_entries_of(removed_resource.PREFIX, list(topics))
+        described = (removed_resource.parse(entries.items()) for entries in found.values() if entries)
+        return {each.topic for each in described if each.compacted_from_ms is not None}
+
     async def offset_gaps(self, topics: Collection[str]) -> dict[TopicPartition, offset_gaps.Gaps]:
         found = await self._special_entries_of(offset_gaps.PREFIX, list(topics))
         return {

@@ -34,6 +34,7 @@ _NEW_TOPICS_PER_COMMIT: Final = 100
 GONE_AFTER_S: Final = 15.0
 """How long a topic must be missing or different before it fails. A source broker can answer from old metadata."""
 
+_POLICY: Final = "cleanup.policy"
 _SYNCED: Final = (TopicState.FOLLOWING, TopicState.PAUSED)
 
 
@@ -67,7 +68,7 @@ class TopicSync:
         troubles = await self._add_partitions(known, source)
         await self._follow_factors(known, source)
         for chunk in _chunks(discover(context.metadata.state, link, source).new):
-            troubles += await self._link(link, chunk)
+            troubles += await self._link(link, chunk, is_source_automq=source.is_automq)
         due = [each.name for each in known if each.name > self._configs_after][:TOPICS_PER_STEP]
         self._configs_after = due[-1] if due and due[-1] != known[-1].name else ""
         unread, refused = await sync_configs(context, link, due)
@@ -135,13 +136,14 @@ class TopicSync:
         except ClientFault as fault:  # one topic must not hold back the others
             log.warning("replication factor not changed", extra={"topic": change.resource_name, "error": str(fault)})
 
-    async def _link(self, link: Link, topics: Sequence[SourceTopic]) -> list[str]:
+    async def _link(self, link: Link, topics: Sequence[SourceTopic], *, is_source_automq: bool) -> list[str]:
         """Create or adopt topics, and say why each refused one was refused.
 
         A topic whose configs cannot be read waits, because our defaults could delete records.
         """
         context = self._context
         configs = await _read_configs(context, link, [each.name for each in topics])
+        waiting = await _postpone_compaction(context, link, configs) if is_source_automq else []
         state = context.metadata.state
         left_out = links.left_out_topics(state, link.name)
         new = []
@@ -174,7 +176,25 @@ class TopicSync:
                     log.warning("topic not linked", extra={"link": link.name, "topic": each.name, "error": str(fault)})
                     refusals.append(f"{each.name} cannot be created ({fault})")
         await _record_guarantees(context, link, configs)
+        await sync_configs(context, link, waiting)
         return refusals
+
+
+async def _postpone_compaction(context: Context, link: Link, configs: dict[str, CopiedConfigs]) -> list[str]:
+    """Give the topics whose compaction waits at the source their former cleanup policy, and return their names.
+
+    Such a policy may be a mistake. A copy that gets it only by a later change waits too, instead of compacting at once.
+    """
+    compacted = [name for name, each in configs.items() if links.is_compacted(each.values.get(_POLICY, ""))]
+    if not compacted:
+        return []
+    waiting = sorted(await context.leaders.source_of(link).waiting_compactions(compacted))
+    configs |= await _read_configs(
+        context, link, compacted
+    )  # ORDER: a policy that was set back meanwhile does not wait
+    for name in waiting:
+        configs[name].values[_POLICY] = "delete"
+    return waiting
 
 
 def _factor(topic: SourceTopic) -> int:

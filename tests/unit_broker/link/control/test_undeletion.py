@@ -154,3 +154,16 @@ def test_records_that_kafka_deletes_are_not_kept():
         assert not world.hidden()
 
     run(scenario, Standby)
+
+
+@pytest.mark.parametrize("is_waiting", [True, False])
+def test_a_new_copy_waits_with_compaction_exactly_if_its_source_does(is_waiting):
+    async def scenario(world):
+        world.source_topic.configs["cleanup.policy"] = "compact"
+        if is_waiting:
+            world.source.waiting_compactions.add("t")
+        await world.follow()
+        assert world.topic.configs["cleanup.policy"] == "compact"
+        assert (world.engine.recent_changes.compacted_from_ms(world.topic) is not None) == is_waiting
+
+    run(scenario, Standby)
