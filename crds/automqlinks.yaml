@@ -99,8 +99,8 @@ spec:
                 - include
               groups:
                 type: object
-                description: The consumer groups whose offsets are copied. Patterns have RE2 syntax and must match a whole
-                  name.
+                description: The offsets of every group that reads the topics are copied. Patterns have RE2 syntax and must
+                  match a whole name.
                 default:
                   include: []
                   exclude: []
@@ -108,8 +108,7 @@ spec:
                   include:
                     type: array
                     maxItems: 100
-                    description: Patterns of the groups. Such a group can run in this cluster once it has no members at the
-                      source.
+                    description: Patterns of groups to follow even before they have offsets in the topics.
                     default: []
                     items:
                       type: string

@@ -356,6 +356,9 @@ LINK_GUARANTEES: Final = PerOwner(_declare("link-guarantees", key=TEXT, value=WO
 LINK_ADOPTIONS: Final = PerOwner(_declare("link-adopted", key=_UUID, value=INTEGER))
 """The time in ms at which the link adopted a local topic, by topic id. Releases before 0.3.0 do not store it."""
 
+LINK_DEMOTIONS: Final = PerOwner(_declare("link-demoted", key=_UUID, value=INTEGER))
+"""The time in ms at which a local topic last began to follow the source, by topic id. Releases before 0.6.0 do not store it."""
+
 LINK_GAPS: Final = PerOwner(_declare("link-gaps", key=_PARTITION, value=json_of(Gap, cached=16_384)))
 """The latest gap, by topic name and partition index."""
 
@@ -369,7 +372,10 @@ LINK_LATE_COMMITS: Final = PerOwner(_declare("link-late-commits", key=TEXT, valu
 """A message about each moved group that has committed at the source since its move."""
 
 LINK_GROUPS_LEFT_OUT: Final = PerOwner(_declare("link-groups-left-out", key=TEXT, value=TEXT))
-"""A message about each group that has offsets in the link's topics, and that the link neither selects nor excludes."""
+"""Only releases before 0.6.0 write it. It is deleted with the link."""
+
+LINK_LOCAL_GROUPS: Final = PerOwner(_declare("link-local-groups", key=TEXT, value=NOTHING))
+"""Those of `LINK_MOVED_GROUPS` that had no offsets at the source. They are recorded only so that their clients do not wait."""
 
 LINK_GROUPS_DESELECTED: Final = PerOwner(_declare("link-groups-deselected", key=TEXT, value=TEXT))
 """A message about each group that the link followed until a change of its patterns. Its copied offsets are stale."""

@@ -52,7 +52,7 @@ class Link:
             return False
         return _matches(self.topics, name) and not _matches(self.excluded_topics, name)
 
-    def covers_group(self, group_id: str) -> bool:
+    def selects_group(self, group_id: str) -> bool:
         """Whether the patterns select this consumer group.
 
         Beside narrower selections, the exclusion `.*` means all other groups, which RE2 cannot express otherwise.
@@ -65,6 +65,15 @@ class Link:
     def names_group(self, group_id: str) -> bool:
         """Whether the patterns select or exclude this consumer group."""
         return _matches(self.groups + self.excluded_groups, group_id)
+
+    def excludes_group(self, group_id: str) -> bool:
+        """Whether the link copies no offsets of this consumer group."""
+        return _matches(self.excluded_groups, group_id) and not self.selects_group(group_id)
+
+    @property
+    def copies_groups(self) -> bool:
+        """Whether the patterns leave any consumer group whose offsets are copied."""
+        return bool(self.groups) or _ALL not in self.excluded_groups
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -259,6 +259,11 @@ def following_groups(link_name: str, group_ids: Iterable[str]) -> SetConfigs:
     return keyspaces.LINK_MOVED_GROUPS.of(link_name).command(deletes=group_ids)
 
 
+def marking_local(link_name: str, added: Iterable[str] = (), removed: Iterable[str] = ()) -> SetConfigs:
+    """Return the command that changes the set of `local_groups`."""
+    return keyspaces.LINK_LOCAL_GROUPS.of(link_name).command(dict.fromkeys(added), removed)
+
+
 def leaving_out(link_name: str, added: Iterable[str] = (), removed: Iterable[str] = ()) -> SetConfigs:
     """Return the command that changes the set of `left_out_topics`."""
     return keyspaces.LINK_LEFT_OUT_TOPICS.of(link_name).command(dict.fromkeys(added), removed)
@@ -280,6 +285,12 @@ def adopted_ms(state: StateTables, link_name: str, topic_id: UUID) -> int | None
 def linked_ms(state: StateTables, link_name: str, topic_id: UUID) -> int:
     """Return when the link created or adopted one of its topics."""
     return adopted_ms(state, link_name, topic_id) or state.stored_topics[topic_id].created_ms
+
+
+def copy_since_ms(state: StateTables, link_name: str, topic_id: UUID) -> int:
+    """Return when one of a link's topics last became a copy."""
+    demoted_ms = keyspaces.LINK_DEMOTIONS.of(link_name).get(state, topic_id)
+    return demoted_ms or linked_ms(state, link_name, topic_id)
 
 
 def gap_of(state: StateTables, link: Link, name: str, topic_id: UUID, index: int) -> Gap | None:
@@ -380,10 +391,9 @@ def moved_groups(state: StateTables, link_name: str) -> Mapping[str, int]:
     return keyspaces.LINK_MOVED_GROUPS.of(link_name).read(state)
 
 
-def link_following_group(state: StateTables, group_id: str) -> Link | None:
-    """Return the first link that selects this group and has not moved it."""
-    selecting = (link for link in all_links(state) if link.covers_group(group_id))
-    return next((link for link in selecting if group_id not in moved_groups(state, link.name)), None)
+def local_groups(state: StateTables, link_name: str) -> Mapping[str, None]:
+    """Return those of the `moved_groups` that did not come from the source."""
+    return keyspaces.LINK_LOCAL_GROUPS.of(link_name).read(state)
 
 
 @lru_cache(maxsize=16_384)

@@ -41,10 +41,10 @@ class LinkTopics(Part):
 
 
 class LinkGroups(Part):
-    """The consumer groups whose offsets are copied. Patterns have RE2 syntax and must match a whole name."""
+    """The offsets of every group that reads the topics are copied. Patterns have RE2 syntax and must match a whole name."""
 
     include: Annotated[list[_Pattern], Field(max_length=PATTERNS_MAX)] = []
-    """Patterns of the groups. Such a group can run in this cluster once it has no members at the source."""
+    """Patterns of groups to follow even before they have offsets in the topics."""
     exclude: Annotated[list[_Pattern], Field(max_length=PATTERNS_MAX)] = []
     """Patterns of groups to leave out."""
 

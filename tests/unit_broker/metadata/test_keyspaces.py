@@ -189,6 +189,12 @@ STORED = {
         {UUID(int=1): 7},
         {"00000000-0000-0000-0000-000000000001": "7"},
     ),
+    "link-demoted:old": (
+        keyspaces.LINK_DEMOTIONS.of("old"),
+        {UUID(int=1): 7},
+        {"00000000-0000-0000-0000-000000000001": "7"},
+    ),
+    "link-local-groups:old": (keyspaces.LINK_LOCAL_GROUPS.of("old"), {"g": None}, {"g": ""}),
     "link-gaps:old": (
         keyspaces.LINK_GAPS.of("old"),
         {("t", 3): Gap(topic_id=UUID(int=1), start=5, end=9, offsets=4, at_ms=7)},

@@ -128,6 +128,6 @@ def test_a_copy_skips_the_trash_and_a_promoted_topic_comes_back_unlinked():
 
 def test_a_group_is_followed_until_it_has_moved():
     world = World()
-    assert links.link_following_group(world.state, "app") == OLD
+    assert links.moved_groups(world.state, "old") == {}
     world.do(links.moving_groups("old", ["app"], 7))
-    assert links.link_following_group(world.state, "app") is None
+    assert links.moved_groups(world.state, "old") == {"app": 7}

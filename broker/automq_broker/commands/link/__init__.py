@@ -12,7 +12,7 @@ from automq_broker.commands.link.status import list_links, status, verify
     epilog="""\b
 Examples:
   automq link check  old --source kafka:9092 --topics 'orders.*'
-  automq link create old --source kafka:9092 --topics 'orders.*' --groups '.*'
+  automq link create old --source kafka:9092 --topics 'orders.*'
   automq link status old
   automq link verify old
   automq link promote old orders --dry-run

@@ -245,7 +245,7 @@ def reverse(
     if not acted.problems:
         changed = {"bootstrap": bootstrap, "login": login, "start_time_ms": None, "adopt": False, "paused": False}
         back = question(api.WantedLink, **(dict(wanted_of(status.link)) | changed))
-        # The groups must keep running at the source until they have moved, so the link there has none at first.
+        # The groups must keep running at the source until they have moved, so the link there selects none at first.
         old.apply(api.LinksRequest(apply=(back.model_copy(update={"paused": True, "groups": ()}),)))
         names = _final_topics(client, name, timeout_s)
         acted = _swap(client, old, request, names)

@@ -50,8 +50,8 @@ def _settings(run: Callable[..., None]) -> Callable[..., None]:
         "--topics", metavar="REGEX", multiple=True, required=True, help="Copy topics whose whole name matches."
     )
     @click.option("--exclude-topics", metavar="REGEX", multiple=True, help="Leave out topics that match.")
-    @click.option("--groups", metavar="REGEX", multiple=True, help="Copy the offsets of consumer groups that match.")
-    @click.option("--exclude-groups", metavar="REGEX", multiple=True, help="Leave out groups that match.")
+    @click.option("--groups", metavar="REGEX", multiple=True, help="Also follow groups that have no offsets yet.")
+    @click.option("--exclude-groups", metavar="REGEX", multiple=True, help="Copy no offsets of groups that match.")
     @click.option("--acls", is_flag=True, help="Copy the ACLs of these topics and groups, and of transactional ids.")
     @click.option(
         "--from",
@@ -132,7 +132,7 @@ def _show_checked(wanted: api.WantedLink, checked: api.LinkChecked) -> None:
             click.echo("The start time leaves out no records.")
         if whole := [each.name for each in checked.topics if each.is_compacted]:
             click.echo(f"Compacted topics are copied whole, whatever the start time: {named(whole)}.")
-    if wanted.groups:
+    if wanted.groups or checked.groups:
         click.echo(f"Would copy the offsets of {printable(named(checked.groups, 'group'))}.")
     if checked.acls is not None:
         click.echo(f"Would copy {counted(checked.acls, 'ACL')}.")
@@ -145,7 +145,7 @@ def _show_checked(wanted: api.WantedLink, checked: api.LinkChecked) -> None:
 @click.command(
     epilog="""\b
 Examples:
-  automq link create old --source kafka:9092 --topics 'orders.*' --groups '.*'
+  automq link create old --source kafka:9092 --topics 'orders.*'
 """,
 )
 @_settings

@@ -61,7 +61,9 @@ class WantedLink(Question):
     )
     topics: _Patterns = Field(description="Patterns of the topics to copy. Internal topics are never copied.")
     exclude_topics: _Patterns = Field(default=(), description="Patterns of topics to leave out.")
-    groups: _Patterns = Field(default=(), description="Patterns of the consumer groups whose offsets are copied.")
+    groups: _Patterns = Field(
+        default=(), description="Patterns of groups to follow even before they have offsets in the topics."
+    )
     exclude_groups: _Patterns = Field(default=(), description="Patterns of groups to leave out.")
     acls: bool = Field(
         default=False, description="Whether to copy the ACLs of these topics and groups, and of transactional ids."

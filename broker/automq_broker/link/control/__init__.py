@@ -7,6 +7,6 @@
 - `service` answers the admin API at any broker, with `monitor`, `health` and `views` (status), `definitions` (create,
   change, delete), `promotion` (promote, failover, reverse), `changes` (the other actions), `verify`, and `check` with
   `check_access`, `check_groups` and `findings`.
-- `guarantees` and `left_out_groups` keep a promotion from ending a topic's guarantees or losing a group's offsets.
+- `guarantees` and `readers` keep a promotion from ending a topic's guarantees or losing a group's offsets.
 - `discovery`, `configs` and `comparison` are pure rules that these share.
 """

@@ -8,7 +8,7 @@ import logging
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from automq_broker.link.control import fence
+from automq_broker.link.control import fence, readers
 from automq_broker.link.control.context import Context
 from automq_broker.link.source import IncompleteGroupList
 from automq_broker.metadata import keyspaces, links
@@ -29,7 +29,7 @@ def selected_acls(link: Link, acls: Iterable[Acl], topics: Collection[str], grou
         if acl.kind == Kind.TOPIC:
             return _covers_any(acl, topics)
         if acl.kind == Kind.GROUP:
-            return link.covers_group(acl.name) or _covers_any(acl, groups)
+            return link.selects_group(acl.name) or _covers_any(acl, groups)
         is_idempotent_write = acl.kind == Kind.CLUSTER and acl.operation == Operation.IDEMPOTENT_WRITE
         return acl.kind == Kind.TRANSACTIONAL_ID or is_idempotent_write
 
@@ -44,10 +44,12 @@ async def sync_acls(context: Context, link: Link) -> None:
         return
     source = context.leaders.source_of(link)
     try:
-        listed, is_complete = await source.list_groups() if link.groups else [], True
+        listed, is_complete = await source.list_groups() if link.copies_groups else [], True
     except IncompleteGroupList as error:
         listed, is_complete = list(error.groups), False
-    groups = set(filter(link.covers_group, listed))
+    others = await readers.unnamed(source, link, listed, {each.name for each in topics})
+    groups = {*filter(link.selects_group, listed), *others.known}
+    is_complete = is_complete and not others.possible
     found = await source.acls()
     # SAFETY: the rows name the fence's rules only if no cut-over began or ended during the read.
     if found is None or [each.row.attempt for each in context.topics(link.name)] != [t.row.attempt for t in topics]:

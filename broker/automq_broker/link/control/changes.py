@@ -7,7 +7,7 @@ from dataclasses import replace
 from automq_broker.contract.admin import links as api
 from automq_broker.contract.restore import RELEASE_COMMAND
 from automq_broker.contract.trash import PROTECTION_CONFIG
-from automq_broker.link.control import definitions
+from automq_broker.link.control import definitions, readers
 from automq_broker.link.control.context import Context, Linked, all_groups, problem, source_problem
 from automq_broker.link.control.cutover import given_up
 from automq_broker.link.control.promotion import note
@@ -140,10 +140,12 @@ async def _missing_at_source(context: Context, link: Link, names: Sequence[str])
 
 async def _move_groups(context: Context, link: Link, request: api.ChangeLinkRequest) -> api.LinkActed:
     groups = set(request.groups)
-    if request.all_groups and link.groups:
+    if request.all_groups and link.copies_groups:
+        source = context.leaders.source_of(link)
+        topics = {each.name for each in context.topics(link.name)}
         try:
             async with asyncio.timeout(definitions.SOURCE_TIMEOUT_S):
-                groups.update(filter(link.covers_group, await all_groups(context.leaders.source_of(link))))
+                groups |= await readers.copied(source, link, await all_groups(source), topics)
         except (SourceError, TimeoutError) as error:
             return api.LinkActed(is_done=False, problems=(source_problem(error),))
         if request.action == "move-group":  # only a request that names a group takes its late commits

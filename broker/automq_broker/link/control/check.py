@@ -9,7 +9,7 @@ from typing import Final
 from automq_broker.concurrency.gather import gather_or_cancel
 from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.contract.admin import links as api
-from automq_broker.link.control import definitions, fence
+from automq_broker.link.control import definitions, fence, readers
 from automq_broker.link.control.check_access import AccessCheck
 from automq_broker.link.control.check_groups import check_groups
 from automq_broker.link.control.comparison import whole_batches
@@ -109,7 +109,9 @@ async def check(context: Context, request: api.CheckLinkRequest) -> api.LinkChec
         await _measure_ranges(source, link, metadata, names, survey)
         what = "the source's groups, which a cut-over must list,"
         every_group = await findings.look_up(what, all_groups(source), is_needed=bool(link.groups)) or []
-        groups = sorted(filter(link.covers_group, every_group))
+        selected = set(filter(link.selects_group, every_group))
+        others = await findings.look_up("the groups' offsets", readers.unnamed(source, link, every_group, set(names)))
+        groups = sorted(selected | others.known if others else selected)
         access = AccessCheck(context, link, source, metadata, findings)
         parts = (
             _sample(context, source, metadata, survey),
@@ -128,7 +130,7 @@ async def check(context: Context, request: api.CheckLinkRequest) -> api.LinkChec
         findings.warn(
             "NoTopics", f"no whole topic name matches; the source has: {others or 'none'}{_comma_hint(link.topics)}"
         )
-    if link.groups and not groups:
+    if link.groups and not selected:
         message = "no group matches; the source does not list groups that the login may not describe"
         findings.warn("NoGroups", message + _comma_hint(link.groups))
     topics = _topics(metadata, sorted(set(names) - refused - survey.problems.keys()), dropped, survey)

@@ -14,8 +14,6 @@ from automq_broker.metadata.links import Link
 _GROUP_COST: Final = 10
 _WARNINGS: Final = {
     "GroupUnknown": "a cut-over is refused while the login cannot describe these groups",
-    "GroupsLeftOut": "a cut-over is refused until --groups or --exclude-groups names these groups, which have offsets "
-    "in the link's topics",
     "GroupReadsOtherTopics": "these groups also have offsets in topics that the link does not select. Link those "
     "topics before the groups move, or before the source expires the offsets",
     Concern.IN_GAP: "the start time leaves out records that these groups have not read",
@@ -47,13 +45,11 @@ async def check_groups(
     ahead: list[tuple[str, TopicPartition, int]] = []
     slicer = TimeSlicer(priority=Priority.HIGH)
     for name, group in described.items():
-        found, is_covered = offsets.get(name, GroupOffsets(0, {})), link.covers_group(name)
+        found = offsets.get(name, GroupOffsets(0, {}))
         own = {key: value.offset for key, value in found.offsets.items() if key in ranges}
         if error := group.error or found.error:
-            (refused[error] if is_covered else named["GroupUnknown"]).append(name)
-        elif own and not link.names_group(name):
-            named["GroupsLeftOut"].append(name)
-        elif own and is_covered:
+            (refused[error] if link.selects_group(name) else named["GroupUnknown"]).append(name)
+        elif own and not link.excludes_group(name):
             topics = {key.topic for key in found.offsets}
             if others := sorted(each for each in topics if each in metadata.topics and not link.covers_topic(each)):
                 named["GroupReadsOtherTopics"].append(f"{name} ({listed(others, 3)})")

@@ -10,7 +10,7 @@ from typing import Final
 from automq_broker.contract.admin import links as api
 from automq_broker.kernel.errors import ClientFault, Refused
 from automq_broker.kernel.regex import compiled
-from automq_broker.link.control import left_out_groups
+from automq_broker.link.control import readers
 from automq_broker.link.control.context import Context, all_groups, listed, problem, source_problem
 from automq_broker.link.rules.notes import Notes
 from automq_broker.link.source import Source, SourceError, SourceMetadata
@@ -134,18 +134,19 @@ async def _put(context: Context, wanted: api.WantedLink) -> None:
         await store(context, link)
     except ClientFault as fault:
         raise LinkRefused("InvalidLink", str(fault)) from fault
-    selected = list(filter(link.covers_group, Notes.GROUPS_DESELECTED.of(context.metadata.state, link.name)))
+    noted = Notes.GROUPS_DESELECTED.of(context.metadata.state, link.name)
+    selected = [each for each in noted if not link.excludes_group(each)]
     if deselected or selected:
         notes = dict.fromkeys(deselected, "the link no longer selects it")
         await context.metadata.submit(Notes.GROUPS_DESELECTED.changing(link.name, notes, selected))
 
 
 async def _deselected_groups(context: Context, before: Link, after: Link) -> list[str]:
-    """Return the groups that the link follows now, and that its new patterns leave out."""
+    """Return the groups that the link follows now, and that its new patterns exclude."""
     if (before.groups, before.excluded_groups) == (after.groups, after.excluded_groups):
         return []
     groups = (await context.groups.report(before.name)).groups
-    return [each.name for each in groups if each.state == api.FOLLOWED and not after.covers_group(each.name)]
+    return [each.name for each in groups if each.state == api.FOLLOWED and after.excludes_group(each.name)]
 
 
 async def _delete(context: Context, name: str, *, force: bool) -> None:
@@ -155,7 +156,7 @@ async def _delete(context: Context, name: str, *, force: bool) -> None:
         raise LinkRefused(
             "TopicsNotPromoted", f"link {name} still has {listed(waiting)}: promote, fail over or drop them first"
         )
-    problems = left_out_groups.noted(context, link, context.topics(name)) + await _move_groups(context, link)
+    problems = await _move_groups(context, link)
     if problems and not force:
         raise LinkRefused(problems[0].reason, f"{problems[0].message}. --force deletes link {name} regardless")
     await context.metadata.submit(DeleteLink(name=name))
@@ -167,19 +168,18 @@ async def _delete(context: Context, name: str, *, force: bool) -> None:
 
 async def _move_groups(context: Context, link: Link) -> list[api.LinkProblem]:
     """Copy the final offsets that groups have not got yet, and return a problem if some are still missing."""
-    topics = left_out_groups.with_source_offsets(context.topics(link.name))
-    if not topics or not link.groups:
+    topics = readers.with_source_offsets(context.topics(link.name))
+    if not topics or not link.copies_groups:
         return []
     source = context.leaders.source_of(link)
     late = Notes.LATE_COMMITS.of(context.metadata.state, link.name)  # only `move-group` takes late commits
     groups = {each.name for each in (await context.groups.report(link.name)).groups}
     try:
         async with asyncio.timeout(SOURCE_TIMEOUT_S):
-            groups.update(filter(link.covers_group, await all_groups(source)))  # the report lacks the newest groups
+            groups |= await readers.copied(source, link, await all_groups(source), topics)  # the newest groups too
             obstacles = await context.groups.move(link.name, sorted(groups - late.keys()))
-            behind = [
-                f"{each} ({obstacles[each]})" for each in await left_out_groups.readers(source, obstacles, topics)
-            ]
+            stayed = await readers.among(source, obstacles, topics)
+            behind = [f"{each} ({obstacles[each]})" for each in stayed.known | stayed.possible]
     except (SourceError, TimeoutError) as error:
         found = source_problem(error)
         return [problem("", found.reason, f"the groups' final offsets cannot be copied: {found.message}")]

@@ -6,7 +6,7 @@ from typing import Final
 
 from automq_broker.contract.admin.links import LinkProblem
 from automq_broker.contract.terminal import shell_command
-from automq_broker.link.control import guarantees, left_out_groups
+from automq_broker.link.control import guarantees
 from automq_broker.link.control.acl_sync import NOT_ENFORCED
 from automq_broker.link.control.context import Context, Linked, listed, problem
 from automq_broker.link.control.monitor import Measurement
@@ -35,14 +35,15 @@ _LATE_COMMITS: Final = (
     "both clusters and run `automq link move-group`, which takes the higher offsets"
 )
 _DESELECTED: Final = (
-    "the link no longer selects these groups, so any offsets that it copied are stale, and they would read records "
-    "twice here. Select them again before they move"
+    "the link now excludes these groups, so any offsets that it copied are stale, and they would read records "
+    "twice here. Remove the exclusion before they move"
 )
 
 
 def stalls(context: Context, link: Link, topics: Sequence[Linked], measured: Measurement | None) -> list[LinkProblem]:
     """Return the parts that make no progress. Those that need the source are left out while it has a problem."""
-    found, now_ms = left_out_groups.noted(context, link, topics), context.clock.now_ms()
+    found: list[LinkProblem] = []
+    now_ms = context.clock.now_ms()
     for each in topics:
         is_sealing = each.row.state in (TopicState.FAILING_OVER, TopicState.DEMOTING) and not each.is_sealed
         if is_sealing and now_ms - each.row.since_ms > _SEALING_MS:
@@ -82,8 +83,8 @@ def stale_offset_warnings(context: Context, link: Link) -> list[LinkProblem]:
     late = Notes.LATE_COMMITS.of(state, link.name).keys() & links.moved_groups(state, link.name).keys()
     deselected = Notes.GROUPS_DESELECTED.of(state, link.name)
     found = (
-        (Concern.LATE_COMMITS.value, _LATE_COMMITS, sorted(filter(link.covers_group, late))),
-        ("GroupsDeselected", _DESELECTED, sorted(each for each in deselected if not link.covers_group(each))),
+        (Concern.LATE_COMMITS.value, _LATE_COMMITS, sorted(each for each in late if not link.excludes_group(each))),
+        ("GroupsDeselected", _DESELECTED, sorted(filter(link.excludes_group, deselected))),
     )
     return [problem("", reason, f"{text}: {listed(names, _NAMES_MAX)}") for reason, text, names in found if names]
 

@@ -8,7 +8,6 @@ from typing import Final
 
 from automq_broker.concurrency.backoff import Backoff
 from automq_broker.concurrency.gather import gather_or_cancel
-from automq_broker.link.control import left_out_groups
 from automq_broker.link.control.acl_sync import sync_acls
 from automq_broker.link.control.context import TRANSIENT, Context
 from automq_broker.link.control.cutover import Cutovers
@@ -41,7 +40,6 @@ class LinkTasks:
         self.cutovers = Cutovers(context)
         self.link_changed = asyncio.Event()
         self.rows_changed = asyncio.Event()
-        self._has_new_topics = asyncio.Event()
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -49,27 +47,17 @@ class LinkTasks:
             self._repeat("synchronisation", self._synchronise, self.link_changed),
             self._repeat("cut-over", self._cut_over, self.rows_changed),
             self._repeat("measurement", self._measure, asyncio.Event()),
-            self._repeat("search for groups", self._find_left_out_groups, self._has_new_topics),
         )
         await gather_or_cancel([asyncio.create_task(each) for each in loops])
 
     async def _synchronise(self, link: Link) -> float:
         async with self._watching("TopicSyncFailed", "new topics, partitions or configs are not copied") as troubles:
             if not link.is_paused:
-                before = len(self._context.topics(link.name))
                 troubles.append(await self._topics.step(link))
-                if len(self._context.topics(link.name)) != before:
-                    self._has_new_topics.set()
         async with self._watching("AclSyncFailed", "ACLs are not copied"):
             if link.copies_acls and not link.is_paused:
                 await sync_acls(self._context, link)
         return SYNC_INTERVAL_S
-
-    async def _find_left_out_groups(self, link: Link) -> float:
-        if link.is_paused:
-            return SYNC_INTERVAL_S
-        await left_out_groups.update_notes(self._context, link)
-        return left_out_groups.CHECK_INTERVAL_S
 
     async def _cut_over(self, link: Link) -> float:
         async with self._watching("CutoverStalled", "a cut-over cannot be finished, or its fence cannot be lifted"):

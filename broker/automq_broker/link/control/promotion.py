@@ -9,7 +9,7 @@ from uuid import UUID
 
 from automq_broker.contract.admin import links as api
 from automq_broker.contract.terminal import shell_command
-from automq_broker.link.control import definitions, fence, guarantees, health, left_out_groups
+from automq_broker.link.control import definitions, fence, guarantees, health, readers
 from automq_broker.link.control.context import Context, Linked, all_groups, error_name, listed, problem, source_problem
 from automq_broker.link.control.discovery import mismatch
 from automq_broker.link.control.monitor import Measurement, Monitor
@@ -170,7 +170,7 @@ async def _check_starts(
 async def _check_groups(context: Context, link: Link, measured: Measurement, topics: set[str], plan: _Plan) -> None:
     """Refuse while a group, linked or not, consumes one of the topics at the source. It would miss all later records.
 
-    Also refuse while the link leaves out a group that has offsets in them.
+    Also refuse while a reader of them that the link does not select has no offsets here yet.
 
     Consumers that assign their own partitions cannot be seen, so their groups only get a warning. So does a Kafka
     Connect cluster, whose workers read their internal topics without a group.
@@ -200,15 +200,18 @@ async def _check_groups(context: Context, link: Link, measured: Measurement, top
         elif name in assigning and group.topics & topics:
             move = shell_command("automq link move-group", link.name, name)
             advice = f"stop them and run `{move}`, or they time out here"
-            if not link.covers_group(name):
-                advice = "the link does not copy its offsets, so add it to --groups, stop them and run move-group"
+            if link.excludes_group(name):
+                advice = "the link excludes it, so remove the exclusion, stop them and run move-group"
             message = (
                 "its offsets were committed without a member. If it has consumers that assign their own partitions, "
                 f"they get no more records at the source: {advice}"
             )
             plan.warnings.append(problem(name, Concern.NEEDS_MOVE.value, message))
-    described = (name for name, group in groups.items() if not group.error)
-    plan.problems += left_out_groups.problems(await left_out_groups.find(source, link, described, topics))
+    copied = {each.name for each in measured.groups.groups}
+    others = [name for name, group in groups.items() if not group.error and name not in copied]
+    found = await readers.unnamed(source, link, others, topics)
+    if waiting := sorted(found.known | found.possible):
+        plan.problems.append(problem("", "Lagging", f"the offsets of {listed(waiting)} are not copied yet"))
 
 
 async def _check_rights(source: Source, batch: Sequence[Linked], plan: _Plan) -> Rights:
@@ -300,11 +303,11 @@ async def fail_over(context: Context, monitor: Monitor, request: api.FailoverReq
     names = tuple(each.name for each in selected)
     others = {t.name for t in context.topics(link.name) if links.unpromoted(t.topic.configs)}.difference(names)
     warnings = [loss for each in batch for loss in _losses(each, measured)]
-    warnings += guarantees.missing(context, link, batch, is_failover=True) + left_out_groups.noted(context, link, batch)
+    warnings += guarantees.missing(context, link, batch, is_failover=True)
     if batch and measured.source_problem is None:
         message = "the source answers, and its producers can still write: `automq link promote` loses nothing"
         warnings.append(problem("", "SourceReachable", message))
-    if batch and link.groups:
+    if batch and (link.groups or measured.groups.groups):
         message = "releases their groups at the offsets that were last copied, so consumers can read some records again"
         warnings.append(problem("", "GroupsReleased", message))
     is_done = request.accept_loss and not problems

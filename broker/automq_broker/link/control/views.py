@@ -64,6 +64,7 @@ class LinkViews:
             if all(name in measured.lags for name in copied):
                 progress = progress_of([measured.lags[name] for name in copied])
         moved = links.moved_groups(self._context.metadata.state, link.name)
+        arrived = moved.keys() - links.local_groups(self._context.metadata.state, link.name).keys()
         known = {each.name for each in measured.groups.groups} if measured else set()
         return api.Link(
             name=link.name,
@@ -82,7 +83,7 @@ class LinkViews:
             source_problem=None if measured is None else measured.source_problem,
             measured_ms=None if measured is None else measured.at_ms,
             topic_states=Counter(_shown_state(link, each) for each in topics),
-            group_states=+Counter({api.FOLLOWED: len(known - moved.keys()), api.MOVED: len(moved)}),
+            group_states=+Counter({api.FOLLOWED: len(known - moved.keys()), api.MOVED: len(arrived)}),
             progress=progress,
             stray_offsets=0 if measured is None else sum(measured.strays.values()),
             missed_offsets=sum(health.missed_offsets(self._context, link, each) for each in topics),
@@ -112,7 +113,8 @@ class LinkViews:
     def _groups(self, link: Link, measured: Measurement | None) -> list[api.LinkedGroup]:
         """Return one page of groups by name. If there are more, those with a note come before the cut."""
         moved = links.moved_groups(self._context.metadata.state, link.name)
-        known = {name: GroupStatus(name=name, state=api.MOVED) for name in moved}
+        arrived = moved.keys() - links.local_groups(self._context.metadata.state, link.name).keys()
+        known = {name: GroupStatus(name=name, state=api.MOVED) for name in arrived}
         known |= {each.name: each for each in (measured.groups.groups if measured else ())}
         shown = sorted(sorted(known, key=lambda name: (not known[name].detail, name))[:PAGE_ROWS_MAX])
         return [

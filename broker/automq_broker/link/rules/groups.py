@@ -61,6 +61,9 @@ class Concern(StrEnum):
     """It has committed at the source since it moved."""
 
 
+Detail = tuple[str, str]
+"""A group's `Concern` and its description, or two empty strings."""
+
 NEEDS_MOVE: Final = "its offsets were committed without a member; stop any consumers at the source and use move-group"
 
 

@@ -14,7 +14,6 @@ class Notes(Enum):
     FAILING_STEPS = keyspaces.LINK_FAILING_STEPS
     GROUPS_IN_GAPS = keyspaces.LINK_GROUPS_IN_GAPS
     LATE_COMMITS = keyspaces.LINK_LATE_COMMITS
-    GROUPS_LEFT_OUT = keyspaces.LINK_GROUPS_LEFT_OUT
     GROUPS_DESELECTED = keyspaces.LINK_GROUPS_DESELECTED
 
     def of(self, state: StateTables, link_name: str) -> Mapping[str, str]:

@@ -37,11 +37,14 @@ _FIRST_STATES: Final = (TopicState.FOLLOWING, TopicState.PAUSED, TopicState.DEMO
 _SEALING_STATES: Final = (TopicState.DRAINING, TopicState.FAILING_OVER, TopicState.DEMOTING)
 _DELETED_WITH_LINK: Final = (
     keyspaces.LINK_MOVED_GROUPS,
+    keyspaces.LINK_LOCAL_GROUPS,
+    keyspaces.LINK_GROUPS_LEFT_OUT,
     keyspaces.LINK_ACLS,
     keyspaces.LINK_LEFT_OUT_TOPICS,
     keyspaces.LINK_DROPPED_CONFIGS,
     keyspaces.LINK_GUARANTEES,
     keyspaces.LINK_ADOPTIONS,
+    keyspaces.LINK_DEMOTIONS,
     keyspaces.LINK_GAPS,
 )
 
@@ -166,6 +169,8 @@ def _change_one(state: StateTables, wanted: TopicChange) -> tuple[Record, ...]:
         row = replace(row, cut_offsets=())
     elif present.state in (TopicState.DRAINING, TopicState.FAILING_OVER) and not present.is_sealed(len(topic.streams)):
         raise Refused(f"topic {topic.name} cannot be promoted before all its partitions are sealed")
+    if (present.state, row.state) == (TopicState.DEMOTING, TopicState.FOLLOWING):
+        return _stored(topic.name, row), keyspaces.LINK_DEMOTIONS.of(row.link).record({topic.topic_id: row.since_ms})
     return (_stored(topic.name, row),)
 
 

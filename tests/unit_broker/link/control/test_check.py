@@ -186,7 +186,7 @@ def test_groups_that_would_not_read_the_same_records_are_named(source):
         "StaleOffsets": "g-stale",
         "NeedsMoveGroup": "g-flink",
         "GroupReadsOtherTopics": "g-two (payments)",
-        "GroupsLeftOut": "left",
         "GroupUnknown": "hidden",
     }
+    assert "left" in checked.groups
     assert ["g-hidden" in each.message for each in checked.problems] == [True]

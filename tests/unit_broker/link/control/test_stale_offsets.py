@@ -91,8 +91,8 @@ def test_neither_a_return_nor_the_copy_of_a_reversed_link_is_a_late_commit():
     run_with_group(work)
 
 
-@pytest.mark.parametrize("settings", [{}, {"groups": ("g.*",), "exclude_groups": ("g",)}], ids=["none", "excluded"])
-def test_a_followed_group_that_the_link_no_longer_selects_is_named_until_it_is_selected_again(settings):
+@pytest.mark.parametrize("settings", [{"exclude_groups": (".*",)}, {"groups": ("g.*",), "exclude_groups": ("g",)}])
+def test_a_followed_group_that_the_link_now_excludes_is_named_until_it_is_selected_again(settings):
     async def work(world):
         await world.synced()
         assert await world.apply(**settings) is None
@@ -148,30 +148,38 @@ def test_deleting_a_link_copies_the_offsets_of_a_group_that_no_sync_has_found():
     async def work(world):
         await world.start_promotion(producers_stopped=True)
         await world.reaches(t="promoted")
-        for name in ("g-new", "uncovered"):
+        for name in ("g-new", "unnamed"):
             world.source.groups[name].commit("t", 0, 7)
         assert (await world.other.act(api.LinksRequest(delete=("old",)))).refused == {}
-        assert [world.stored(name) for name in ("g", "g-new", "uncovered")] == [{0: 3}, {0: 7}, {}]
+        assert [world.stored(name) for name in ("g", "g-new", "unnamed")] == [{0: 3}, {0: 7}, {0: 7}]
 
     run_with_group(work)
 
 
-@pytest.mark.parametrize(("named", "stored"), [({"groups": ("g",)}, {0: 3}), ({"exclude_groups": ("g",)}, {})])
-def test_a_stopped_group_with_offsets_prevents_the_promotion_until_the_link_names_it(named, stored):
-    async def scenario(world):
-        world.log.write([b"x"] * 10)
-        world.source.groups["g"].commit("t", 0, 3)
-        world.source.groups["elsewhere"].commit("other", 0, 3)
-        await world.create()
+def test_a_promotion_waits_until_a_new_reader_has_its_offsets():
+    async def work(world):
+        await world.synced()
+        world.source.groups["new"].commit("t", 0, 4)
         (refusal,) = (await world.start_promotion(producers_stopped=True)).problems
-        assert (refusal.reason, refusal.message.rpartition(": ")[2]) == ("GroupsLeftOut", "g")
-        assert (await world.status()).link.stalled == (refusal,)
-        await world.apply(**named)
-        assert (await world.status()).link.stalled == ()
+        assert (refusal.reason, refusal.message) == ("Lagging", "the offsets of new are not copied yet")
+        await asyncio.sleep(11)
         await world.promote()
-        assert (await world.delete(), world.stored()) == (None, stored)
+        assert world.stored("new") == {0: 4}
 
-    run(scenario, World)
+    run_with_group(work)
+
+
+def test_only_groups_from_the_source_count_as_moved():
+    async def work(world):
+        for name in ("g", "g-local"):
+            assert await world.keeps_trying(lambda name=name: world.join(name=name))
+        await world.restart()
+        await asyncio.sleep(11)
+        await world.elect()
+        status = await world.status()
+        assert (status.link.group_states, [each.name for each in status.groups]) == ({"moved": 1}, ["g"])
+
+    run_with_group(work)
 
 
 def test_excluding_all_groups_keeps_those_that_the_link_selects():
@@ -186,16 +194,20 @@ def test_excluding_all_groups_keeps_those_that_the_link_selects():
     run(scenario, World)
 
 
-def test_a_failover_names_the_groups_that_are_left_out_without_the_source_and_goes_on():
+def test_after_the_failover_of_a_link_without_group_patterns_a_group_continues_at_its_offset():
     async def scenario(world):
+        world.log.write([b"x"] * 10)
+        world.source.groups["g"].commit("t", 0, 3)
+        world.source.groups["elsewhere"].commit("other", 0, 3)
         await world.create()
-        world.source.groups["g"].commit("t", 0, 0)
-        await asyncio.sleep(61)
+        await world.synced()
+        link = (await world.status()).link
+        assert (link.stalled, link.group_states) == ((), {"followed": 1})
         world.source.error = SourceUnavailable("down")
-        await asyncio.sleep(61)
-        acted = await world.other.act(api.FailoverRequest(link="old", topics=("t",), accept_loss=True))
-        assert ("", "GroupsLeftOut") in reasons(acted.warnings)
+        await world.other.act(api.FailoverRequest(link="old", topics=("t",), accept_loss=True))
         await world.reaches(t="promoted")
+        assert await world.keeps_trying(world.join)
+        assert world.stored() == {0: 3}
         assert await world.delete() is None
 
     run(scenario, World)
@@ -221,19 +233,3 @@ def test_a_link_is_deleted_without_the_final_offsets_of_its_groups_only_by_force
 
     run_with_group(work)
     run_with_group(forced)
-
-
-def test_a_link_that_was_promoted_without_a_group_is_not_deleted_until_it_names_the_group():
-    async def scenario(world):
-        world.log.write([b"x"] * 10)
-        await world.create()
-        await world.promote()
-        world.source.groups["g"].commit("t", 0, 3)
-        await world.elect()
-        await asyncio.sleep(1)
-        assert await world.delete() == "GroupsLeftOut"
-        await world.apply(groups=("g",))
-        await asyncio.sleep(1)
-        assert (await world.delete(), world.stored()) == (None, {0: 3})
-
-    run(scenario, World)

@@ -262,6 +262,19 @@ def test_acls_are_copied_on_request_and_only_the_links_own_are_removed():
     run(scenario)
 
 
+def test_the_acls_of_a_group_that_reads_a_linked_topic_are_copied_unless_it_is_excluded():
+    async def scenario(world):
+        rules = {name: rule(Kind.GROUP, name) for name in ("billing", "excluded", "elsewhere")}
+        world.source.acls, world.source.super_users = list(rules.values()), {"User:link"}
+        for name in rules:
+            world.source.groups[name].commit("other" if name == "elsewhere" else "t", 0, 0)
+        await world.create(exclude_groups=("excluded",), acls=True)
+        await asyncio.sleep(6)
+        assert set(keyspaces.ACLS.read(world.state)) == {rules["billing"]}
+
+    run(scenario)
+
+
 def test_an_incomplete_list_of_groups_removes_only_the_acls_that_the_source_has_revoked():
     async def scenario(world):
         def local():

@@ -45,8 +45,8 @@ def test_offsets_follow_the_source_without_its_epoch_and_never_pass_the_copy():
         ]
         await world.change(TopicState.FOLLOWING)
         await world.synced()
-        assert (world.stored(), world.stored("other")) == ({0: 14}, {})
-        assert await world.statuses() == [GroupStatus(name="g", state="followed")]
+        assert (world.stored(), world.stored("other")) == ({0: 14}, {0: 5})
+        assert await world.statuses() == [GroupStatus(name=name, state="followed") for name in ("g", "other")]
 
     run(work)
 
@@ -465,12 +465,12 @@ def test_a_group_moves_at_its_last_commit_despite_source_faults_and_restarts(see
     run(work, seed)
 
 
-def test_requests_are_not_checked_and_no_topic_is_created_unless_a_link_covers_groups():
+def test_requests_are_not_checked_and_no_topic_is_created_if_a_link_excludes_all_groups():
     async def scenario(cluster):
         world = GroupWorld(cluster)
         await world.start()
         world.source.groups["g"].commit("t", 0, 0)
-        await world.link()
+        await world.link(excluded_groups=(".*",))
         await world.synced()
         assert (world.node.groups.hold, cluster.control.state.topic(GROUPS_TOPIC)) == (None, None)
         assert not world.source.calls["list_groups"]

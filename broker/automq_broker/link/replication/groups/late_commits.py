@@ -22,7 +22,7 @@ async def note_late_commits(local: LocalGroups, mover: GroupMover, at_source: Co
     moved = {
         group_id: moved_ms
         for group_id, moved_ms in links.moved_groups(state, local.name).items()
-        if local.coordinators.serves(group_id) and local.link.covers_group(group_id)
+        if local.coordinators.serves(group_id) and local.covers(group_id)
     }
     for group_id in local.final.keys() - moved.keys() - mover.touched:
         del local.final[group_id]

@@ -23,6 +23,8 @@ from automq_broker.ports import Clock, Metadata
 GROUP_COST: Final = 10
 """The cost of looking at a group, besides one unit for each offset; see `kernel.steps`."""
 
+_RENEWALS_PER_RETENTION: Final = 4
+"""How often an unchanged offset is committed again within `offsets.retention.minutes`, so that it does not expire."""
 _OFFSETS_PER_COMMIT: Final = 200
 """With metadata strings of the largest default size, this many offsets fit into one batch."""
 
@@ -78,12 +80,53 @@ class LocalGroups:
         """Whether the group is recorded as moved."""
         return group_id in links.moved_groups(self.metadata.state, self.name)
 
+    def covers(self, group_id: str) -> bool:
+        """Whether the link selects or has moved the group, or the group is only a copy here. An excluded one is neither."""
+        link = self.link
+        if link.names_group(group_id):
+            return link.selects_group(group_id)
+        return self.is_moved(group_id) or self._is_only_a_copy(group_id)
+
+    def _is_only_a_copy(self, group_id: str) -> bool:
+        """Whether the group has offsets that this link has copied, and neither members nor commits of its own."""
+        group = self.coordinators.find(group_id)
+        if group is None or group.size or group.offsets.has_pending:
+            return False
+        has_copies = False
+        for topic, partitions in group.offsets.topics():
+            since_ms = self._copy_since_ms(topic)
+            if any(_is_own(value, since_ms) for _, value in partitions):
+                return False
+            if since_ms is not None and any(value.is_copy for _, value in partitions):
+                has_copies = True
+        return has_copies
+
+    def own_partitions(self, group_id: str) -> set[TopicPartition]:
+        """Return the partitions in which the group has committed here, or is about to."""
+        group = self.coordinators.find(group_id)
+        if group is None:
+            return set()
+        own = {TopicPartition(*key) for key in group.offsets.pending_partitions()}
+        own.update(TopicPartition(each.topic, each.partition) for each in group.writes.commits())
+        for topic, partitions in group.offsets.topics():
+            since_ms = None if group.size else self._copy_since_ms(topic)
+            own.update(TopicPartition(topic, index) for index, value in partitions if _is_own(value, since_ms))
+        return own
+
+    def _copy_since_ms(self, topic: str) -> int | None:
+        """Return when a topic became a copy of this link's source, or None if it is none."""
+        state = self.metadata.state
+        row = links.linked(state.configs(ResourceType.TOPIC, topic)) if topic in state.topic_ids else None
+        if row is None or row.link != self.name or row.state is TopicState.DEMOTING:
+            return None
+        return links.copy_since_ms(state, self.name, state.topic_ids[topic])
+
     def is_followed(self, group_id: str) -> bool:
         """Whether this broker coordinates the group, and the link decides its offsets.
 
         A group with members here is never followed: it was running before the link covered it.
         """
-        if not self.coordinators.serves(group_id) or not self.link.covers_group(group_id) or self.is_moved(group_id):
+        if not self.coordinators.serves(group_id) or not self.covers(group_id) or self.is_moved(group_id):
             return False
         return not self.has_members(group_id)
 
@@ -93,7 +136,7 @@ class LocalGroups:
         It is NOT_MOVED_MS for a followed group, and None if the link decides nothing at this broker. A group that runs
         here may also have been moved by another link.
         """
-        if not self.coordinators.serves(group_id) or not self.link.covers_group(group_id):
+        if not self.coordinators.serves(group_id) or not self.covers(group_id):
             return None
         state = self.metadata.state
         if (moved_ms := links.moved_groups(state, self.name).get(group_id)) is not None:
@@ -129,6 +172,16 @@ class LocalGroups:
     def committed(self, group_id: str) -> dict[TopicPartition, Committed]:
         """Return those offsets in the form of the source's."""
         return {key: Committed(value.offset, value.metadata) for key, value in self.offsets(group_id).items()}
+
+    def differing(self, group_id: str, offsets: Mapping[TopicPartition, Stored]) -> dict[TopicPartition, Stored]:
+        """Return the offsets that differ from those here, or that would otherwise expire here."""
+        old_ms = self.clock.now_ms() - self.coordinators.config.groups.offsets_retention_ms // _RENEWALS_PER_RETENTION
+        present = {
+            key: Stored(value.offset, value.metadata, value.is_copy)
+            for key, value in self.offsets(group_id).items()
+            if value.commit_ms > old_ms
+        }
+        return {key: value for key, value in offsets.items() if present.get(key) != value}
 
     def lost(
         self, group_id: str, found: GroupOffsets, topics: CopiedTopics, *, is_final: bool = False
@@ -197,7 +250,27 @@ class LocalGroups:
         """Record groups as moved, which lets their clients in. By default the move covers all current topics."""
         if group_ids:
             moved_ms = self.time_after(self.topics()) if moved_ms is None else moved_ms
+            await self._mark_local(group_ids)
             await self.metadata.submit(links.moving_groups(self.link.name, group_ids, moved_ms))
+
+    async def _mark_local(self, group_ids: Collection[str]) -> None:
+        """Record which of the groups that are about to move have had no offsets at the source.
+
+        Only a group's coordinator can tell. Any other broker moves only groups that a user has named.
+        """
+        marked = links.local_groups(self.metadata.state, self.name)
+        slicer = TimeSlicer(priority=Priority.HIGH)
+        added, removed = [], []
+        for group_id in filter(self.coordinators.serves, group_ids):
+            offsets = self.offsets(group_id)
+            if self.seen.get(group_id) or any(each.is_copy for each in offsets.values()):
+                if group_id in marked:
+                    removed.append(group_id)
+            elif not self.is_moved(group_id):
+                added.append(group_id)
+            await slicer.spend(GROUP_COST + len(offsets))
+        if added or removed:
+            await self.metadata.submit(links.marking_local(self.name, added, removed))
 
     def time_after(self, topics: CopiedTopics) -> int:
         """Return the time of a move that covers these topics, even if the controller's clock is ahead."""
@@ -221,6 +294,8 @@ class LocalGroups:
         """Make moved groups followed again."""
         if group_ids:
             await self.metadata.submit(links.following_groups(self.name, group_ids))
+        if marked := links.local_groups(self.metadata.state, self.name).keys() & set(group_ids):
+            await self.metadata.submit(links.marking_local(self.name, removed=marked))
         await self.forget_notes(Notes.GROUPS_IN_GAPS, group_ids)
         await self.forget_notes(Notes.LATE_COMMITS, group_ids)
 
@@ -228,3 +303,11 @@ class LocalGroups:
         """Delete the notes of this kind about these groups."""
         if noted := notes.of(self.metadata.state, self.name).keys() & set(group_ids):
             await self.metadata.submit(notes.changing(self.name, {}, noted))
+
+
+def _is_own(offset: CommittedOffset, copy_since_ms: int | None) -> bool:
+    """Whether an offset belongs to a group that runs here.
+
+    A commit from before its topic became a copy does not: the group has continued at the source, with the topic.
+    """
+    return not offset.is_copy and (copy_since_ms is None or offset.commit_ms >= copy_since_ms)

@@ -183,6 +183,8 @@ class GroupMover:
         if local.has_members(group_id) or local.offsets(group_id) != before:
             return "it still commits here"
         with self._excluding_sync([group_id]):
+            if not local.link.selects_group(group_id):  # only copies keep such a group covered
+                await local.commit(group_id, {key: Stored(*value) for key, value in shared.items()}, (), topics)
             await local.forget_moved([group_id])
         log.info("group returned to the source", extra={"link": local.name, "group": group_id})
         return ""

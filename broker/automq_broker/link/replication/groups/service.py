@@ -14,11 +14,12 @@ from automq_broker.coordinators.groups import GroupCoordinators
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.kernel.errors import ClientFault, NotMine, Retry
 from automq_broker.kernel.ids import NodeId
+from automq_broker.link.replication.groups import unnamed
 from automq_broker.link.replication.groups.local import LocalGroups
 from automq_broker.link.replication.groups.mover import GroupMover, Obstacles
-from automq_broker.link.replication.groups.sync import Detail, GroupSync
+from automq_broker.link.replication.groups.sync import GroupSync
 from automq_broker.link.replication.linking import Linking, SendRequest
-from automq_broker.link.rules.groups import FOLLOWED, MOVED, NEEDS_MOVE, Concern, GroupReport, GroupStatus
+from automq_broker.link.rules.groups import FOLLOWED, MOVED, NEEDS_MOVE, Concern, Detail, GroupReport, GroupStatus
 from automq_broker.link.rules.notes import Notes
 from automq_broker.link.source import SourceError
 from automq_broker.metadata import keyspaces, links
@@ -39,6 +40,7 @@ _WAITING_SHOWN_S: Final = 30.0
 _WAITING_MAX: Final = 10_000
 _REPORT_S: Final = 2.0
 _MOVE_S: Final = 15.0
+_NOT_COVERED: Final = "the link does not cover it"
 _PASSING: Final = (SourceError, NotMine, Retry, ClientFault)
 """The errors after which a later attempt may succeed."""
 
@@ -89,6 +91,12 @@ class _LinkRunner:
         found = self.sync.details()
         return found | {each: it for each, it in waiting.items() if found.get(each, ("",))[0] != Concern.NOT_COPIED}
 
+    async def copy_unnamed(self, group_ids: Collection[str]) -> Obstacles:
+        """Copy the offsets of those groups that are not covered yet, and say why each of them got none."""
+        others = [each for each in group_ids if not self.local.covers(each)]
+        outcome = await unnamed.copy_offsets(self.local, others)
+        return {each: _NOT_COVERED for each in others if each not in outcome.details} | outcome.failures
+
     async def note_gaps(self) -> None:
         """Record the groups that a new gap concerns. After an error, the next sync does it."""
         with contextlib.suppress(*_PASSING):
@@ -137,7 +145,7 @@ class _LinkRunner:
 
 
 class LinkedGroups:
-    """The consumer groups of all links. While no link covers groups, nothing runs and requests are not checked.
+    """The consumer groups of all links. While no link copies groups, nothing runs and requests are not checked.
 
     `report`, `move`, `move_back` and `follow_again` work on any broker. `send_request` is None for a single broker.
     """
@@ -175,7 +183,8 @@ class LinkedGroups:
             zip(nodes, await asyncio.gather(*(self._request(n, request, _REPORT_S) for n in nodes)), strict=True)
         )
         moved = links.moved_groups(self._metadata.state, link_name)
-        details: dict[str, Detail] = dict.fromkeys(moved, ("", ""))
+        local_only = links.local_groups(self._metadata.state, link_name)
+        details: dict[str, Detail] = dict.fromkeys(moved.keys() - local_only, ("", ""))
         stalls = []
         for node_id in sorted({*nodes, *owners}):
             match answers.get(node_id):
@@ -187,7 +196,7 @@ class LinkedGroups:
                 stalls.append(f"broker {node_id}: {stall}")
         for notes, concern in ((Notes.LATE_COMMITS, Concern.LATE_COMMITS), (Notes.GROUPS_IN_GAPS, Concern.IN_GAP)):
             for group_id, text in notes.of(self._metadata.state, link_name).items():
-                if group_id in moved and not details[group_id][1]:
+                if group_id in moved and not details.get(group_id, ("", ""))[1]:
                     details[group_id] = concern, text
         groups = [
             GroupStatus(name=name, state=MOVED if name in moved else FOLLOWED, detail=detail, reason=reason)
@@ -222,6 +231,8 @@ class LinkedGroups:
         """Forget all moves of a link, because this cluster becomes the copy again. Raises Retry and NotMine."""
         if moved := list(links.moved_groups(self._metadata.state, link_name)):
             await self._metadata.submit(links.following_groups(link_name, moved))
+        if marked := list(links.local_groups(self._metadata.state, link_name)):
+            await self._metadata.submit(links.marking_local(link_name, removed=marked))
 
     def samples(self) -> Iterator[Sample]:
         """Yield the age of this broker's last complete sync, for each link that is copying topics."""
@@ -244,6 +255,8 @@ class LinkedGroups:
             own = list(filter(self._coordinators.serves, request.groups))
             obstacles = dict.fromkeys(set(request.groups) - set(own), "its coordinator is changing")
             if request.action == _Action.MOVE:
+                obstacles |= await runner.copy_unnamed(own)
+                own = list(filter(runner.local.covers, own))
                 await runner.mover.release(own)
                 obstacles |= await runner.mover.move(own)
                 noted = Notes.LATE_COMMITS.of(self._metadata.state, request.link)
@@ -282,14 +295,13 @@ class LinkedGroups:
 
     def _covered(self, link_name: str, group_ids: Collection[str]) -> tuple[list[str], Obstacles]:
         link = links.link_named(self._metadata.state, link_name)
-        covered = [each for each in dict.fromkeys(group_ids) if link is not None and link.covers_group(each)]
-        return covered, dict.fromkeys(set(group_ids) - set(covered), "the link does not cover it")
+        covered = [each for each in dict.fromkeys(group_ids) if link is not None and not link.excludes_group(each)]
+        return covered, dict.fromkeys(set(group_ids) - set(covered), _NOT_COVERED)
 
     def _hold(self, group_id: str, is_join: bool, topics: Iterable[str]) -> None:
         """Raise a retriable ClientFault if the group is followed, or one of the topics was linked after its move."""
-        link = links.link_following_group(self._metadata.state, group_id)
-        runner = None if link is None else self._runners.get(link.name)
-        if runner is None or not runner.local.is_followed(group_id):
+        runner = next((each for each in self._runners.values() if each.local.is_followed(group_id)), None)
+        if runner is None:
             names = set(topics)
             runner = next((each for each in self._runners.values() if each.local.follows_in(group_id, names)), None)
         if runner is not None:
@@ -308,7 +320,7 @@ class LinkedGroups:
                 self._linking.add_loop("link groups in gaps", runner.note_gaps)
 
     def _follow_links(self, *, is_start: bool = False) -> None:
-        names = {link.name for link in links.all_links(self._metadata.state) if link.groups}
+        names = {link.name for link in links.all_links(self._metadata.state) if link.copies_groups}
         for name in self._runners.keys() - names:
             runner = self._runners.pop(name)
             runner.is_stopped = True
@@ -327,8 +339,8 @@ class LinkedGroups:
         for runner in self._runners.values():
             before, link = runner.link, runner.local.link
             if not is_start and (before is None or _group_patterns(before) != _group_patterns(link)):
-                covered = filter(link.covers_group, self._coordinators.group_ids())
-                runner.local.own.update(each for each in covered if before is None or not before.covers_group(each))
+                covered = filter(link.selects_group, self._coordinators.group_ids())
+                runner.local.own.update(each for each in covered if before is None or not before.selects_group(each))
             runner.link = link
         self._coordinators.hold = self._hold if names else None
 

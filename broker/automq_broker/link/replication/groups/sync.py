@@ -5,12 +5,14 @@ A moved group's offsets are still copied in the topics that were linked after it
 
 import asyncio
 import uuid
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
+from itertools import filterfalse
 from typing import Final
 
 from automq_broker.concurrency.time_slicer import Priority, TimeSlicer
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.kernel.errors import ClientFault
+from automq_broker.link.replication.groups import unnamed
 from automq_broker.link.replication.groups.late_commits import note_late_commits
 from automq_broker.link.replication.groups.local import GROUP_COST, LocalGroups
 from automq_broker.link.replication.groups.mover import GroupMover
@@ -19,6 +21,7 @@ from automq_broker.link.rules.groups import (
     NOT_MOVED_MS,
     Concern,
     CopiedTopics,
+    Detail,
     Offsets,
     Stored,
     changes_allowed,
@@ -30,8 +33,6 @@ from automq_broker.metadata.commands import CreateTopic
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 from automq_broker.wire import codes
 
-_RENEWALS_PER_RETENTION: Final = 4
-"""How often an unchanged offset is committed again within `offsets.retention.minutes`, so that it does not expire."""
 _FORGET_AFTER_MS: Final = 3_600_000
 """The minimum age at which a move is forgotten if the group exists in neither cluster."""
 _GONE_AFTER_S: Final = 30.0
@@ -39,9 +40,6 @@ _GONE_AFTER_S: Final = 30.0
 _FAILING_S: Final = 15.0
 _SILENT_S: Final = 60.0
 """The age of the last complete round at which the sync counts as stalled: if later ones have failed, and otherwise."""
-
-Detail = tuple[str, str]
-"""A group's `Concern` and its description, or two empty strings."""
 
 
 class GroupSync:
@@ -70,7 +68,7 @@ class GroupSync:
         self._failing_since: float | None = None
 
     def details(self) -> dict[str, Detail]:
-        """Return the covered groups of the last round that this broker coordinates."""
+        """Return the copied groups of the last round that this broker coordinates."""
         reason = Concern.NOT_COPIED if self._age_s() > _FAILING_S else ""
         failures = dict.fromkeys(self._details, f"its offsets cannot be copied: {self.error}") if self.error else {}
         found = {each: ("", text) for each, text in failures.items()}
@@ -92,6 +90,9 @@ class GroupSync:
         """Copy all offsets once. Raises SourceError, NotMine, Retry and ClientFault."""
         local, began = self._local, self._local.clock.monotonic()
         await self._mover.release(local.coordinators.group_ids())
+        if not self._details:  # after a restart, the status lists these groups even if the source does not answer
+            followed = await self._matching(self._has_copies, local.coordinators.group_ids())
+            self._details = dict.fromkeys(followed, ("", ""))
         topics = local.topics()
         if not topics.are_all_promoted:
             self._failing_since = None
@@ -108,8 +109,14 @@ class GroupSync:
         if not self._list_error:
             await self._record_local_groups(listed)
         self._mover.begin_sync()
-        described = await local.source.describe_groups(list(filter(local.coordinators.serves, listed)))
+        served = set(filter(local.coordinators.serves, listed))
+        covered = await self._matching(local.covers, served)
+        others = await unnamed.copy_offsets(local, served - covered)
+        covered |= await self._matching(local.covers, others.details)
+        described = await local.source.describe_groups(list(covered))
         await self._copy(described)
+        self._details = others.details | self._details
+        self._failures = others.failures | self._failures
         if self._list_error:  # SAFETY: the steps below conclude that a group which is not listed does not exist
             return
         if not self._failures:
@@ -117,13 +124,28 @@ class GroupSync:
         await note_late_commits(local, self._mover, described.keys())
         await self._forget_vanished(listed)
 
+    async def _matching(self, is_wanted: Callable[[str], bool], group_ids: Iterable[str]) -> set[str]:
+        """Return the groups that pass a test, which may read all their offsets."""
+        found = set()
+        slicer = TimeSlicer(priority=Priority.HIGH)
+        for group_id in group_ids:
+            if is_wanted(group_id):
+                found.add(group_id)
+            group = self._local.coordinators.find(group_id)
+            await slicer.spend(GROUP_COST + (0 if group is None else len(group.offsets)))
+        return found
+
+    def _has_copies(self, group_id: str) -> bool:
+        local = self._local
+        return local.is_followed(group_id) and any(each.is_copy for each in local.offsets(group_id).values())
+
     async def _list_groups(self) -> set[str]:
-        """Return the source's covered groups. If its list is incomplete, include those of the previous round."""
+        """Return the source's groups but the excluded. If its list is incomplete, include those of the previous round."""
         try:
             names, self._list_error = await self._local.source.list_groups(), ""
         except IncompleteGroupList as error:
             names, self._list_error = [*error.groups, *self._details], str(error)
-        return set(filter(self._local.link.covers_group, names))
+        return set(filterfalse(self._local.link.excludes_group, names))
 
     async def _stays_silent(self) -> bool:
         """Ask the source, and return whether every attempt has failed for _GONE_AFTER_S."""
@@ -138,14 +160,14 @@ class GroupSync:
         return False
 
     async def _record_local_groups(self, at_source: set[str]) -> None:
-        """Record the covered groups that run only here as moved, so that their next start does not need the source."""
+        """Record the selected groups that run only here as moved, so that their next start does not need the source."""
         local, own = self._local, set(self._local.own)
         running = [each for each in local.coordinators.group_ids() if each in own or local.has_members(each)]
         await local.record_moved(
             [
                 each
                 for each in running
-                if each not in at_source and local.link.covers_group(each) and not local.is_moved(each)
+                if each not in at_source and local.link.selects_group(each) and not local.is_moved(each)
             ]
         )
         local.own.difference_update(own)
@@ -171,7 +193,7 @@ class GroupSync:
             answer = found[group_id] = topics.since(found[group_id], moved_ms)
             lost[group_id] = local.lost(group_id, answer, topics) if may_delete else set()
             copies = {key: Stored(*value) for key, value in topics.shared(answer.offsets).items()}
-            if lost[group_id] or self._changes(group_id, copies):
+            if lost[group_id] or local.differing(group_id, copies):
                 changed[group_id] = answer
             await slicer.spend(GROUP_COST + 2 * len(answer.offsets))
         for group_id, group in described.items():
@@ -197,7 +219,7 @@ class GroupSync:
                 may_go_back=is_running and times[group_id] == NOT_MOVED_MS,
             )
             try:
-                await local.commit(group_id, self._changes(group_id, allowed), deleted[group_id], topics)
+                await local.commit(group_id, local.differing(group_id, allowed), deleted[group_id], topics)
             except ClientFault as fault:
                 failures[group_id] = f"its offsets cannot be stored: {codes.message(fault.code)}"
 
@@ -227,17 +249,6 @@ class GroupSync:
             return Concern.IN_GAP, gap
         is_assigning = group.is_simple or (group_id in self._assigning and not group.members)
         return (Concern.NEEDS_MOVE, NEEDS_MOVE) if offsets and is_assigning else ("", "")
-
-    def _changes(self, group_id: str, offsets: Mapping[TopicPartition, Stored]) -> dict[TopicPartition, Stored]:
-        """Return the offsets that differ from those here, or that would otherwise expire here."""
-        local = self._local
-        old_ms = local.clock.now_ms() - local.coordinators.config.groups.offsets_retention_ms // _RENEWALS_PER_RETENTION
-        present = {
-            key: Stored(value.offset, value.metadata, value.is_copy)
-            for key, value in local.offsets(group_id).items()
-            if value.commit_ms > old_ms
-        }
-        return {key: value for key, value in offsets.items() if present.get(key) != value}
 
     async def _create_offsets_topic(self) -> None:
         local = self._local
