@@ -17,6 +17,14 @@ AutoMQBrokerFenced:
   silent:
     at: 9m
     series: {'automq_brokers{pod="b0",status="STOPPED"}': "3x10", 'automq_brokers{pod="b0",status="RESCUING"}': "1 1 0x10"}
+AutoMQNodeShortOfCpu:
+  fires:
+    at: 20m
+    series: {'automq_node_cpu_wait_seconds_total{pod="b0"}': "0+24x20"}
+    with: {pod: b0}
+  silent:
+    at: 20m
+    series: {'automq_node_cpu_wait_seconds_total{pod="b0"}': "0+6x20"}
 AutoMQLoopDelayed:
   fires:
     at: 20m

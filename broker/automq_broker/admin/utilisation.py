@@ -27,6 +27,9 @@ class Counters:
 
     loop_cpu_s: float
     process_cpu_s: float
+    loop_runnable_s: float
+    """How long the loop's thread waited for a CPU, because of other threads or of the CPU limit."""
+    throttled_s: float
     loop_waits: Total
     intake_waits: Total
     backlog_s: float
@@ -75,6 +78,7 @@ class UtilisationMeter:
         resources = (metrics.PROCESSING, metrics.WAL) if wal_bytes_per_s else (metrics.PROCESSING,)
         self._totals = {resource: _Integral(self._before_at) for resource in resources}
         self._cpu_share = _Integral(self._before_at)
+        self._node_wait = _Integral(self._before_at)
         idle = dict.fromkeys(resources, 0.0)
         self._recent = deque([idle] * _SATURATED_INTERVALS, maxlen=_SATURATED_INTERVALS)
 
@@ -97,22 +101,28 @@ class UtilisationMeter:
             self._measure()
 
     def samples(self) -> Iterator[Sample]:
-        """The counters whose rates are the utilisation and the CPU share."""
+        """The counters whose rates are the utilisation, the CPU share and the wait for the node's CPUs."""
         now = self._clock.monotonic()
         for resource, total in self._totals.items():
             yield Sample(metrics.UTILISATION, total.at(now), (resource,))
         yield Sample(metrics.CPU_SHARE, self._cpu_share.at(now))
+        yield Sample(metrics.NODE_CPU_WAIT, self._node_wait.at(now))
 
     def _measure(self) -> None:
         before, after, now = self._before, self._counters(), self._clock.monotonic()
         seconds = now - self._before_at
         self._before, self._before_at = after, now
         loop_wait_s = max(0.0, _mean(before.loop_waits, after.loop_waits) - _TIMER_RESOLUTION_S)
+        loop_cores = (after.loop_cpu_s - before.loop_cpu_s) / seconds
+        runnable_s = after.loop_runnable_s - before.loop_runnable_s
+        throttled_s = after.throttled_s - before.throttled_s
         loop = LoopFigures(
+            running_share=loop_cores,
+            node_wait_share=max(0.0, runnable_s - throttled_s) / seconds,
             wait_s=loop_wait_s + _mean(before.intake_waits, after.intake_waits),
             backlog_share=(after.backlog_s - before.backlog_s) / seconds,
             cpu_share=cpu_share(
-                loop_cores=(after.loop_cpu_s - before.loop_cpu_s) / seconds,
+                loop_cores=loop_cores,
                 process_cores=(after.process_cpu_s - before.process_cpu_s) / seconds,
                 limit_cores=self._cpu_limit(),  # read each time: a pod can be resized while it runs
             ),
@@ -124,6 +134,7 @@ class UtilisationMeter:
         for resource, value in measured.items():
             self._totals[resource].set(value, now)
         self._cpu_share.set(loop.cpu_share, now)
+        self._node_wait.set(loop.node_wait_share, now)
 
 
 def _mean(before: Total, after: Total) -> float:

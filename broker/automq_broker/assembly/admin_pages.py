@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from automq_broker.adapters.bucket.metered import MeteredBucket
 from automq_broker.adapters.credentials.secret_files import SecretFiles
-from automq_broker.adapters.process.cpu_limit import cpu_limit
-from automq_broker.adapters.process.loop_waits import LoopWaits
+from automq_broker.adapters.process.cpu_limit import cpu_limit, throttled_s
+from automq_broker.adapters.process.loop_waits import LoopWaits, runnable_s
 from automq_broker.admin import broker_samples, copy_samples
 from automq_broker.admin.api import ClusterApi
 from automq_broker.admin.broker_status import BrokerStatus, MemoryBudgets, ServingBroker
@@ -311,6 +311,8 @@ class AdminPages:
             return Counters(
                 loop_cpu_s=time.thread_time(),
                 process_cpu_s=time.process_time(),
+                loop_runnable_s=runnable_s(),
+                throttled_s=throttled_s(),
                 loop_waits=self._loop_watch.waits,
                 intake_waits=Total(intake.requests_total, intake.waited_seconds_total),
                 backlog_s=intake.backlog_seconds_total,

@@ -3,6 +3,9 @@
 CPU use alone is a poor measure. Clients send larger batches when a broker answers later, so a loop that is 80 % busy may
 take several times its load. Waiting alone is poor too: under a CPU limit no request waits until the limit is reached.
 So waiting decides whether a broker is saturated, and CPU use keeps the figure from reading idle shortly before that.
+
+Waiting that the node causes is left out. A broker on a node that is short of CPU responds late too, but more brokers
+would only add to that shortage.
 """
 
 from dataclasses import dataclass
@@ -19,7 +22,7 @@ BUSY_WITHOUT_WAITING: Final = 0.7
 _PER_CPU_SHARE_MAX: Final = 10.0
 """Caps utilisation at this multiple of the CPU share.
 
-A nearly idle broker on an overloaded node also responds late, but more brokers would not help it.
+A nearly idle broker also responds late if the host of its virtual machine is overloaded, which its node cannot see.
 """
 
 
@@ -33,6 +36,10 @@ class LoopFigures:
     """The share of the time in which that queue was not empty. It shows saturation by a few connections, whose further
     requests wait unseen in their sockets."""
     cpu_share: float
+    running_share: float
+    """The share of the time in which the loop's thread ran."""
+    node_wait_share: float
+    """The share of the time in which it could have run, but the node's CPUs ran other threads."""
 
 
 def cpu_share(*, loop_cores: float, process_cores: float, limit_cores: float | None) -> float:
@@ -45,4 +52,6 @@ def cpu_share(*, loop_cores: float, process_cores: float, limit_cores: float | N
 def processing_utilisation(loop: LoopFigures) -> float:
     """Return the utilisation, from 0 for an idle broker to 1 for a broker whose clients always wait."""
     waiting = max(loop.wait_s / (loop.wait_s + HALF_UTILISED_WAIT_S), loop.backlog_share)
+    if loop.node_wait_share:
+        waiting *= loop.running_share / (loop.running_share + loop.node_wait_share)
     return min(1.0, max(waiting, BUSY_WITHOUT_WAITING * loop.cpu_share), _PER_CPU_SHARE_MAX * loop.cpu_share)

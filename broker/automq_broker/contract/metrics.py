@@ -96,6 +96,10 @@ CPU_SHARE = _counter(
     "automq_cpu_share_seconds_total",
     "The rate is the fraction used of the broker's available CPU: one core for the event loop, or its CPU limit.",
 )
+NODE_CPU_WAIT = _counter(
+    "automq_node_cpu_wait_seconds_total",
+    "The time that the event loop waited because the node's CPUs ran other threads. It does not count as utilisation.",
+)
 
 # --- requests and connections
 REQUESTS = _counter("automq_requests_total", "Completed requests.", "api")

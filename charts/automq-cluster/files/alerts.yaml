@@ -44,6 +44,14 @@ groups:
           summary: Broker {{ $labels.pod }} has too little CPU
           description: The 99th percentile of its event loop delay is {{ $value | humanizeDuration }}. Every response is delayed accordingly.
           runbook_url: RUNBOOKS/AutoMQBrokerSaturated.md
+      - alert: AutoMQNodeShortOfCpu
+        expr: rate(automq_node_cpu_wait_seconds_total{job="NAMESPACE/NAME"}[5m]) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The node of broker {{ $labels.pod }} is short of CPU
+          description: The broker waits for a CPU {{ $value | humanizePercentage }} of the time. More brokers on such nodes would not help.
+          runbook_url: RUNBOOKS/AutoMQBrokerSaturated.md
       - alert: AutoMQBrokerSaturated
         expr: rate(automq_utilisation_seconds_total{job="NAMESPACE/NAME"}[5m]) > 0.9
         for: 10m

@@ -4,7 +4,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from automq_broker.adapters.process.cpu_limit import cpu_limit
+from automq_broker.adapters.process.cpu_limit import cpu_limit, throttled_s
 from automq_broker.admin.loop_lag import LoopLagMonitor
 from automq_broker.admin.utilisation import Counters, UtilisationMeter
 from automq_broker.contract import metrics
@@ -12,7 +12,18 @@ from automq_broker.contract.metrics import Total
 from fakes.virtual_time import LoopClock, run_virtual
 
 
-def measured(*, cores=0.0, limit=None, loop_wait_s=0.0, intake_wait_s=0.0, backlog=0.0, wal=0.0, bandwidth=None):
+def measured(
+    *,
+    cores=0.0,
+    limit=None,
+    loop_wait_s=0.0,
+    intake_wait_s=0.0,
+    backlog=0.0,
+    wal=0.0,
+    bandwidth=None,
+    runnable=0.0,
+    throttled=0.0,
+):
     """After a minute of this load: the rates of the utilisation counters over 7 s, and the saturated resource."""
 
     async def scenario():
@@ -23,6 +34,8 @@ def measured(*, cores=0.0, limit=None, loop_wait_s=0.0, intake_wait_s=0.0, backl
             return Counters(
                 loop_cpu_s=cores * now,
                 process_cpu_s=cores * now,
+                loop_runnable_s=runnable * now,
+                throttled_s=throttled * now,
                 loop_waits=Total(4 * now, 4 * now * loop_wait_s),
                 intake_waits=Total(100 * now, 100 * now * intake_wait_s),
                 backlog_s=backlog * now,
@@ -51,6 +64,18 @@ def measured(*, cores=0.0, limit=None, loop_wait_s=0.0, intake_wait_s=0.0, backl
         pytest.param({"cores": 1.0, "loop_wait_s": 0.001}, 0.6, 0.75, id="busy, and no request waits"),
         pytest.param({"cores": 0.17, "limit": 0.2}, 0.5, 0.75, id="just below its CPU limit"),
         pytest.param({"cores": 0.2, "limit": 0.2, "loop_wait_s": 0.032}, 0.85, 1.0, id="throttled"),
+        pytest.param(
+            {"cores": 0.2, "limit": 0.2, "loop_wait_s": 0.032, "runnable": 0.7, "throttled": 0.7},
+            0.85,
+            1.0,
+            id="runnable while throttled",
+        ),
+        pytest.param(
+            {"cores": 0.22, "loop_wait_s": 0.018, "runnable": 0.35}, 0.15, 0.35, id="lightly loaded on a crowded node"
+        ),
+        pytest.param(
+            {"cores": 0.9, "intake_wait_s": 0.2, "runnable": 0.05}, 0.9, 1.0, id="saturated beside its own threads"
+        ),
         pytest.param({"cores": 0.9, "intake_wait_s": 0.05}, 0.9, 1.0, id="many producers queue"),
         pytest.param({"cores": 0.9, "intake_wait_s": 0.001, "backlog": 0.98}, 0.9, 1.0, id="a few always queue"),
     ],
@@ -108,3 +133,17 @@ def test_the_cpu_limit_is_the_lowest_of_the_control_groups(tmp_path: Path, membe
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(f"{text}\n")
     assert cpu_limit(tmp_path) == cores
+
+
+@pytest.mark.parametrize(
+    ("membership", "name", "text"),
+    [
+        ("0::/", "sys/fs/cgroup/cpu.stat", "usage_usec 9\nnr_throttled 4\nthrottled_usec 1500000\n"),
+        ("3:cpu:/", f"{V1}cpu.stat", "nr_throttled 4\nthrottled_time 1500000000\n"),
+    ],
+)
+def test_the_time_under_the_limit_is_read_from_either_version(tmp_path, membership, name, text):
+    for path, content in {tmp_path / name: text, tmp_path / "proc/self/cgroup": membership}.items():
+        path.parent.mkdir(parents=True)
+        path.write_text(content)
+    assert throttled_s(tmp_path) == 1.5

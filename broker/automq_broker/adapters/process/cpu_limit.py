@@ -10,6 +10,16 @@ def cpu_limit(root: Path = Path("/")) -> float | None:
     return min((each for each in quotas if each is not None), default=None)
 
 
+def throttled_s(root: Path = Path("/")) -> float:
+    """Return how long these limits have kept the cgroup from running, since its creation."""
+    total_s = 0.0
+    for folder in _folders(root):
+        words = _text(folder / "cpu.stat").split()
+        counters = dict(zip(words[::2], words[1::2], strict=False))
+        total_s += int(counters.get("throttled_usec", 0)) / 1e6 + int(counters.get("throttled_time", 0)) / 1e9
+    return total_s
+
+
 def _folders(root: Path) -> Iterator[Path]:
     """Yield the directories of the cgroup and its ancestors.
 

@@ -69,6 +69,11 @@ class LoopWaits:
             yield Sample(metrics.LOOP_WAIT, micros / 1e6, (cause,))
 
 
+def runnable_s() -> float:
+    """Return how long the calling thread has waited for a CPU, or 0 on a system without these statistics."""
+    return _read().runnable_s if _STATISTICS.exists() else 0.0
+
+
 def _read() -> _Reading:
     assert sys.platform == "linux"
     usage = resource.getrusage(resource.RUSAGE_THREAD)
