@@ -85,6 +85,7 @@ WITH_ZONES = {metric.name for metric in METRICS if metric.name.startswith(("auto
 
 
 RARE = {
+    "automq_node_cpu_wait_seconds_total": "on a busy Linux host: unit_broker/admin/test_utilisation.py",
     "automq_group_adjusted_offset": "after a lost WAL: clients/test_wal_loss_gap.py",
     "automq_topic_stored_bytes": "in the next minute's cost report: unit_broker/admin/test_usage.py",
     "automq_prefix_stored_bytes": "the same",

@@ -39,7 +39,7 @@ class WorldOptions:
     bucket_latency_s: tuple[float, float]
     restart_delay_s: tuple[float, float]
     stop_grace_s: float
-    has_copies: bool = True
+    can_copy: bool = True
     """Whether the store can copy ranges. Its minimum part size is that of the engine's options."""
 
     @property
@@ -129,7 +129,7 @@ class Options:
 
     def new_store(self) -> MemoryStore:
         """Return an empty object store with the seed's abilities."""
-        return MemoryStore(has_copies=self.world.has_copies, part_bytes_min=self.engine.compaction.part_bytes_min)
+        return MemoryStore(can_copy=self.world.can_copy, part_bytes_min=self.engine.compaction.part_bytes_min)
 
     def lines(self) -> Iterator[str]:
         """Yield one line per setting."""
@@ -168,7 +168,7 @@ def expand(seed: int, minutes: float = 3.0) -> Options:
             bucket_latency_s=rng.choice(((0.0, 0.0), (0.001, 0.03), (0.01, 0.08))),
             restart_delay_s=(0.05, rng.choice((0.2, 2.0, 8.0))),
             stop_grace_s=15.0,
-            has_copies=copies.random() < 0.75,
+            can_copy=copies.random() < 0.75,
         ),
         work=_work(rng),
         bucket_clock=Random(f"clock {seed}").choice(list(BucketClock)) if seed >= FIRST_SEED_WITH_CLOCK_STEPS else None,

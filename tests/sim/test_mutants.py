@@ -46,7 +46,7 @@ def _with_copies(finds: tuple[str, ...], first_seed: int, *edits: Edit) -> Mutan
 
 _LOST = ("S1", "S2", "S3", "I1", "I2", "I3")
 _EXEMPTION = "    if copies.is_taken(state, node_id, stream_id):"
-_AWAITED = "min(link.confirmed for link in self._links)"
+_AWAITED = "min(feed.confirmed for feed in self._feeds)"
 
 MUTANTS = {
     "an ack before the batch is durable": Mutant(
@@ -434,7 +434,7 @@ MUTANTS = {
         ("S1",), 15, Edit("engine/copies/leader.py", "entries(floors),", "entries(Floors(self._metadata, {})),")
     ),
     "a pairing that is proposed before its copy is complete": _with_copies(
-        ("S1",), 69, Edit("engine/copies/link.py", " and (self._has_backlog or self.floors.are_reached)", "")
+        ("S1",), 69, Edit("engine/copies/feed.py", " and (self._has_backlog or self.floors.are_reached)", "")
     ),
     "a stopping follower that abandons a silent leader": _with_copies(
         ("S1",),
@@ -455,7 +455,7 @@ MUTANTS = {
         ),
     ),
     "an old follower that is dropped before the commit": _with_copies(
-        _LOST, 95, Edit("engine/copies/leader.py", _AWAITED, "self._links[-1].confirmed")
+        _LOST, 95, Edit("engine/copies/leader.py", _AWAITED, "self._feeds[-1].confirmed")
     ),
     "a new follower that is awaited only after the commit": _with_copies(
         _LOST, 41, Edit("engine/copies/leader.py", _AWAITED, "self._committed.confirmed")

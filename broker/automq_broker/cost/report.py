@@ -168,12 +168,12 @@ def _topic_prices(system: System, load: Workload) -> dict[str, Figure]:
         items = {each: total([_item(line) for line in system.lines if line.driver is each]) for each in drivers}
         return total([items[each] / amounts[each] for each in drivers if amounts[each].value]).figure(unit)
 
-    has_copies = any(line.driver is Driver.COPIED for line in system.lines)
+    pays_for_copies = any(line.driver is Driver.COPIED for line in system.lines)
     return {
         "stored": price("$ a month per GB", Driver.STORED),
         "ingest": price("$ a month per MB/s", Driver.PRODUCED, Driver.TRAFFIC),
         "egress": price("$ a month per MB/s", Driver.CONSUMED, Driver.TRAFFIC),
-        **({"copies": price("$ a month per MB/s", Driver.COPIED)} if has_copies else {}),
+        **({"copies": price("$ a month per MB/s", Driver.COPIED)} if pays_for_copies else {}),
     }
 
 

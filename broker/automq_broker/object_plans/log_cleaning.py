@@ -62,7 +62,7 @@ class Rules:
     """Records below this offset have expired or were deleted, and are not rewritten."""
     erasure_end: int = 0
     """An erasure waits for the tombstones below this offset. A lowered `delete_retention_ms` also applies to them."""
-    has_copies: bool = False
+    has_copied_offsets: bool = False
     """True for a coordinator's log, whose plain copies (`wire.record_filter.COPIED`) supersede nothing."""
     keeps_last: bool = False
     """Whether the last record also stays in a pass without dirty records; see `Cleaning._is_last`."""
@@ -178,7 +178,7 @@ class Cleaning:
             body, found = self._scan(header, batch)
         except ClientFault:
             return {}
-        if self._rules.has_copies and not header.is_transactional and COPIED_END in body:
+        if self._rules.has_copied_offsets and not header.is_transactional and COPIED_END in body:
             found = [each for each in found if not body.endswith(COPIED_END, each.start, each.end)]
         return {key: offset_delta for key, offset_delta, _, _, _, _ in found if key is not None}
 

@@ -23,7 +23,7 @@ from automq_broker.relay import handshake
 from automq_broker.relay.channel import Channel, keep_connected
 from automq_broker.relay.client_ports import ClientPorts, Target
 from automq_broker.relay.core.messages import Directory, Findings, Message, Offers, Open, Serving
-from automq_broker.relay.core.model import POLL_S, Link, RelayConfig, Stream
+from automq_broker.relay.core.model import POLL_S, RelayConfig, RelayLink, Stream
 from automq_broker.relay.core.switch import Switch
 from automq_broker.relay.handshake import LOOPBACK, Claim
 from automq_broker.relay.objects import BucketObjects, new_key_prefix
@@ -177,7 +177,7 @@ class Relay:
             self._own_broker, self._directory = subscriber, directory
             self.reconcile_soon()
 
-    def open_received(self, link: Link, request: Open) -> None:
+    def open_received(self, link: RelayLink, request: Open) -> None:
         """Connect a stream from another relay to the broker. Its bytes are buffered meanwhile."""
         local = StreamSocket(self.switch)
         local.stream = self.switch.accept(link, request, local)
@@ -288,7 +288,7 @@ class _Peer(Channel):
         self._relay = relay
         self._is_caller = is_caller
         self.node_id = node_id
-        self.link: Link
+        self.link: RelayLink
         self.listeners: Sequence[str] = ()
         self._was_fallback = False
 

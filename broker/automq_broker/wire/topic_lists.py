@@ -14,7 +14,7 @@ and it has no tagged field. One `Struct` then decodes all of it.
 from collections.abc import Callable
 from functools import partial
 from struct import Struct
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from automq_broker.kernel.native import Layout
 from automq_broker.wire.primitives import Cursor, Reader
@@ -24,6 +24,9 @@ ReadMany = Callable[[Cursor, int], list[Message]]
 
 _SHORT: Final = 127
 """A smaller length or count takes one byte in the flexible versions."""
+_VARINT_BYTES: Final = 1
+_INT16_BYTES: Final = 2
+_INT32_BYTES: Final = 4
 _INDEX_BYTES: Final = 4
 _NO_TAGGED_FIELDS: Final = 0
 _UNKNOWN: Final = -1
@@ -35,6 +38,14 @@ _unpackers: Final[dict[int, Callable[[memoryview, int], tuple[Any, ...]]]] = {}
 """For each shape of a simple item, a function that unpacks its name and its indexes."""
 
 
+class _Format(NamedTuple):
+    item_class: type[Message]
+    name_field: str
+    indexes_field: str
+    is_flexible: bool
+    read_generic: Reader
+
+
 def topic_list_reader(item_class: type[Message], is_flexible: bool, read_generic: Reader) -> ReadMany | None:
     """Return a reader of several items, or None if the class has other fields.
 
@@ -43,46 +54,53 @@ def topic_list_reader(item_class: type[Message], is_flexible: bool, read_generic
     fields = item_class.SCHEMA.fields
     if [field.type for field in fields] != ["string", Array("int32")]:
         return None
-    return partial(_read_many, item_class, fields[0].name, fields[1].name, is_flexible, read_generic)
+    return partial(_read_many, _Format(item_class, fields[0].name, fields[1].name, is_flexible, read_generic))
 
 
-def _read_many(
-    item_class: Any,
-    name_field: str,
-    indexes_field: str,
-    is_flexible: bool,
-    read_generic: Reader,
-    cursor: Cursor,
-    items: int,
-) -> list[Message]:
-    view, start, items_left, new = cursor.view, cursor.position, cursor.items_left, item_class.__new__
+def _read_many(item_format: _Format, cursor: Cursor, items: int) -> list[Message]:
+    """Read `items` items. COST: the cursor's fields are kept in local variables between them."""
+    item_class, name_field, indexes_field, is_flexible, read_generic = item_format
+    new = item_class.__new__
+    view = cursor.view
+    start = cursor.position
+    items_left = cursor.items_left
     found: list[Message] = []
     for _ in range(items):
+        # Find the item's lengths and its end. `count` stays unknown if the name is null or long.
+        count = _UNKNOWN
         if is_flexible:
             name_bytes = view[start] - 1
-            count_at = start + 1 + name_bytes
-            count = view[count_at] - 1 if 0 <= name_bytes < _SHORT else _UNKNOWN
-            end = count_at + 2 + _INDEX_BYTES * count
-            is_simple = 0 <= count < _SHORT and view[end - 1] == _NO_TAGGED_FIELDS
+            count_at = start + _VARINT_BYTES + name_bytes
+            if 0 <= name_bytes < _SHORT:
+                count = view[count_at] - 1
+            tags_at = count_at + _VARINT_BYTES + _INDEX_BYTES * count
+            end = tags_at + _VARINT_BYTES
+            is_simple = 0 <= count < _SHORT and view[tags_at] == _NO_TAGGED_FIELDS
         else:
             (name_bytes,) = _INT16.read1(view, start)
-            count_at, count = start + 2 + name_bytes, _UNKNOWN
+            count_at = start + _INT16_BYTES + name_bytes
             if name_bytes >= 0:
                 (count,) = _INT32.read1(view, count_at)
-            end = count_at + 4 + _INDEX_BYTES * count
+            end = count_at + _INT32_BYTES + _INDEX_BYTES * count
             is_simple = 0 <= count < _SHORT
-        if not is_simple or count > items_left:  # the generic reader refuses too many items
-            cursor.position, cursor.items_left = start, items_left
+
+        if is_simple and count <= items_left:
+            indexes = list(_unpacker(name_bytes, count, is_flexible)(view, start))
+            name = indexes.pop(0)
+            item = new(item_class)
+            setattr(item, name_field, name.decode("utf-8", "replace"))
+            setattr(item, indexes_field, indexes)
+            found.append(item)
+            start = end
+            items_left -= count
+        else:  # the generic reader also refuses too many items
+            cursor.position = start
+            cursor.items_left = items_left
             found.append(read_generic(cursor))
-            start, items_left = cursor.position, cursor.items_left
-            continue
-        indexes = list(_unpacker(name_bytes, count, is_flexible)(view, start))
-        name, item = indexes.pop(0), new(item_class)
-        setattr(item, name_field, name.decode("utf-8", "replace"))
-        setattr(item, indexes_field, indexes)
-        found.append(item)
-        start, items_left = end, items_left - count
-    cursor.position, cursor.items_left = start, items_left
+            start = cursor.position
+            items_left = cursor.items_left
+    cursor.position = start
+    cursor.items_left = items_left
     return found
 
 

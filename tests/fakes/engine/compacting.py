@@ -19,7 +19,7 @@ def compact(stream: GroupStream, *, end: int | None = None, cut_off_at: int | No
     aborted, stable_end = _transactions(stream)
     rules = Rules(
         now_ms=now_ms, delete_retention_ms=0, aborts_kept_from=1 << 60, unfold_bytes_max=1 << 20, block_bytes=4096,
-        has_copies=True,
+        has_copied_offsets=True,
     )  # fmt: skip
     cleaning = Cleaning()
     cleaning.begin(range(stable_end if end is None else min(end, stable_end)), stream.end_offset, 1 << 20, rules)

@@ -94,7 +94,7 @@ class MemoryStore:
     """A write gets 429 if its key was written less than this long ago. GCS and R2 allow one write a second."""
     written_at: dict[str, float] = field(default_factory=dict)
     """The event loop's time of each key's last write. Kept only if there is a `rewrite_interval_s`."""
-    has_copies: bool = True
+    can_copy: bool = True
     has_copy_checksums: bool = True
     """Without either of these two, `compose` raises CopyUnsupported."""
     part_bytes_min: int = PART_BYTES_MIN
@@ -242,7 +242,7 @@ class MemoryBucket:
 
     async def _copy(self, source: CopiedRange) -> bytes:
         await self._enter("copy_part")
-        if not self.store.has_copies:
+        if not self.store.can_copy:
             raise CopyUnsupported("501 NotImplemented (injected)")
         if source.key in self.faults.withheld:
             raise self.faults.withheld_as(f"{source.key} is archived")

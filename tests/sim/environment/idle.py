@@ -8,7 +8,7 @@ import asyncio
 from contextlib import ExitStack
 from unittest.mock import patch
 
-from automq_broker.engine.copies import leader, link, store
+from automq_broker.engine.copies import feed, leader, store
 from automq_broker.engine.lifecycle import copy_takeover
 
 _LONG_TICK_S = 2.5
@@ -21,7 +21,7 @@ async def idle(seconds: float) -> None:
     long_s = max(0.0, seconds - _SETTLE_S - _LONG_TICK_S)
     await asyncio.sleep(min(seconds, _SETTLE_S))
     with ExitStack() as patches:
-        for module in (leader, link, store, copy_takeover):
+        for module in (leader, feed, store, copy_takeover):
             patches.enter_context(patch.object(module, "TICK_S", _LONG_TICK_S))
         await asyncio.sleep(long_s)
     await asyncio.sleep(max(0.0, seconds - _SETTLE_S - long_s))

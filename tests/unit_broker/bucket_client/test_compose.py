@@ -96,7 +96,7 @@ def test_outage_of_any_length_is_waited_out(outage):
     run_virtual(scenario())
 
 
-@pytest.mark.parametrize("feature", ["has_copies", "has_copy_checksums"])
+@pytest.mark.parametrize("feature", ["can_copy", "has_copy_checksums"])
 def test_store_without_checked_copies_is_not_asked_again(feature):
     bucket = bucket_with(**{feature: False})
     with pytest.raises(CopyUnsupported):

@@ -140,7 +140,7 @@ class CleanerPass:
             block_span_ms=self._compacted.block_span_ms(partition.stream_id),
             start_offset=self._stored_start(partition),
             erasure_end=erasure_end,
-            has_copies=partition.is_internal,
+            has_copied_offsets=partition.is_internal,
             keeps_last=not partition.is_internal,
         )
         await cleaning.call(Cleaning.begin, range(dirt.start, dirt.end), dirt.records, self.config.map_bytes_max, rules)

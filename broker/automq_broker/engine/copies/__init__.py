@@ -9,7 +9,7 @@ follower stores bytes and does no work for each batch (`store`). `backlog` uploa
 
 **Choosing a follower** (`leader`, `choice`). One procedure serves the start, a drain or stop of the follower, and its failure:
 
-1. The leader opens a pairing with the next number (`link`). The first request has the *floors*: the high watermarks of
+1. The leader opens a pairing with the next number (`feed`). The first request has the *floors*: the high watermarks of
    the partitions that have batches which are not in the bucket. From now on it awaits this follower too.
 2. It sends those batches, the *backlog*, and uploads them at the same time. The follower is *complete* when either ends.
 3. Only then does it submit SetFollower. The controller accepts only the current broker epoch and a higher number.

@@ -16,7 +16,7 @@ from typing import Final
 from automq_broker.engine.change_notifier import ChangeNotifier
 from automq_broker.engine.copies import choice
 from automq_broker.engine.copies.backlog import CopyBacklog, Floors
-from automq_broker.engine.copies.link import POLL_S, TICK_S, FollowerLink, Link, Phase, StartTask
+from automq_broker.engine.copies.feed import POLL_S, TICK_S, Feed, FollowerFeed, Phase, StartTask
 from automq_broker.engine.produce.copy_queue import CopyQueue
 from automq_broker.engine.produce.promises import Admission, Promises
 from automq_broker.kernel.errors import NotMine, Retry
@@ -96,10 +96,10 @@ class CopyLeader:
         self._rng = rng
         self._node_id = node_id
         self._broker_epoch = broker_epoch
-        self._links: list[Link] = []
+        self._feeds: list[Feed] = []
         """The awaited pairings, by number: the committed one, and every later one that is or may become committed."""
-        self._committed: Link | None = None
-        self._dismissed: list[FollowerLink] = []
+        self._committed: Feed | None = None
+        self._dismissed: list[FollowerFeed] = []
         """The pairings that were given up before their proposal, until their followers know that."""
         self._number = 0
         """The highest number so far."""
@@ -122,14 +122,14 @@ class CopyLeader:
     @property
     def state(self) -> LeaderState:
         """The state of the committed pairing."""
-        link = self._committed
-        if link is None:
+        feed = self._committed
+        if feed is None:
             return LeaderState.UNPAIRED
-        if link.follower is None:
+        if feed.follower is None:
             return LeaderState.ALONE
-        if link.is_failed:
+        if feed.is_failed:
             return LeaderState.STALLED
-        return LeaderState.PAIRED if self._serves(link.follower) and not link.is_leaving else LeaderState.LOSING
+        return LeaderState.PAIRED if self._serves(feed.follower) and not feed.is_leaving else LeaderState.LOSING
 
     async def run(self, has_copied: asyncio.Event) -> None:
         """Wait for the first copied partition, and then keep a follower until cancelled.
@@ -147,43 +147,43 @@ class CopyLeader:
         finally:
             for task in tasks:
                 task.cancel()
-            for link in (*self._links, *self._dismissed):
-                link.close()
+            for feed in (*self._feeds, *self._dismissed):
+                feed.close()
 
     async def dismiss_followers(self) -> None:
         """Tell the followers that their copies are not needed. SAFETY: all streams must be closed for good."""
         self._has_ended = True
-        links = [link for link in (*self._links, *self._dismissed) if isinstance(link, FollowerLink)]
-        for link in links:
-            link.dismiss()
-        await _until(lambda: all(link.phase is Phase.CLOSED for link in links), _DISMISS_S)
+        feeds = [feed for feed in (*self._feeds, *self._dismissed) if isinstance(feed, FollowerFeed)]
+        for feed in feeds:
+            feed.dismiss()
+        await _until(lambda: all(feed.phase is Phase.CLOSED for feed in feeds), _DISMISS_S)
 
     # --- sending
 
     def _send(self) -> None:
-        for link in self._links:
-            link.send()
+        for feed in self._feeds:
+            feed.send()
         self._backlog.check()
 
     def _confirm(self) -> None:
-        self._queue.full_at = min((link.full_at for link in self._links), default=math.inf)
-        self._queue.confirm(0 if self._committed is None else min(link.confirmed for link in self._links))
+        self._queue.full_at = min((feed.full_at for feed in self._feeds), default=math.inf)
+        self._queue.confirm(0 if self._committed is None else min(feed.confirmed for feed in self._feeds))
 
     async def _tick(self) -> None:
         while True:
             await asyncio.sleep(TICK_S)
-            self._backlog.fit(min((link.memory_bytes for link in self._links), default=math.inf))
-            self._dismissed = [link for link in self._dismissed if self._must_be_told(link)]
-            for link in (*self._links, *self._dismissed):
-                link.tick()
+            self._backlog.fit(min((feed.memory_bytes for feed in self._feeds), default=math.inf))
+            self._dismissed = [feed for feed in self._dismissed if self._must_be_told(feed)]
+            for feed in (*self._feeds, *self._dismissed):
+                feed.tick()
             self._learn()
 
-    def _must_be_told(self, link: FollowerLink) -> bool:
+    def _must_be_told(self, feed: FollowerFeed) -> bool:
         """Whether the follower of a dismissed pairing may still hold its copy."""
-        node = self._metadata.state.nodes.get(link.follower.node_id)
-        is_running = node is not None and node.broker_epoch == link.follower.broker_epoch
-        is_replaced = self._committed is not None and self._committed.number > link.number
-        return link.phase is Phase.DISMISSING and is_running and not is_replaced
+        node = self._metadata.state.nodes.get(feed.follower.node_id)
+        is_running = node is not None and node.broker_epoch == feed.follower.broker_epoch
+        is_replaced = self._committed is not None and self._committed.number > feed.number
+        return feed.phase is Phase.DISMISSING and is_running and not is_replaced
 
     async def _follow_metadata(self) -> None:
         """Stop awaiting the pairings that a commit has replaced. Raises Fenced once a follower has taken over."""
@@ -206,21 +206,21 @@ class CopyLeader:
 
     def _admission(self) -> Admission:
         """Return the admission of promised writes. None may get offsets that a pairing without a follower would release."""
-        is_parting = self._is_parting or any(link.follower is None for link in self._links)
+        is_parting = self._is_parting or any(feed.follower is None for feed in self._feeds)
         admission = _ADMISSIONS[self.state]
         return Admission.WAIT if is_parting and admission is Admission.APPEND else admission
 
     def _commit(self, number: int) -> None:
         """Make the pairing with this number the committed one."""
-        while self._links[0].number < number:
-            self._links.pop(0).close()
-        link = self._committed = self._links[0]
-        assert link.number == number, "a pairing that was never proposed is committed"
-        link.commit()
+        while self._feeds[0].number < number:
+            self._feeds.pop(0).close()
+        feed = self._committed = self._feeds[0]
+        assert feed.number == number, "a pairing that was never proposed is committed"
+        feed.commit()
         self.changes_total += 1
-        level = logging.WARNING if link.follower is None else logging.INFO
-        follower_id = NO_NODE if link.follower is None else link.follower.node_id
-        protection = copies.protection(self._own, link.follower).name.lower()
+        level = logging.WARNING if feed.follower is None else logging.INFO
+        follower_id = NO_NODE if feed.follower is None else feed.follower.node_id
+        protection = copies.protection(self._own, feed.follower).name.lower()
         log.log(level, "follower chosen", extra={"follower": follower_id, "survives_loss_of": protection})
 
     # --- choosing
@@ -237,22 +237,22 @@ class CopyLeader:
         is_needed = not self._is_settled()
         self._needed_since = min(self._needed_since, now) if is_needed else math.inf
         # A pending proposal is decided first. While no controller responds, another pairing could not be committed.
-        if self._links and (newest := self._links[-1]) is not self._committed and self._may_choose(newest.follower):
+        if self._feeds and (newest := self._feeds[-1]) is not self._committed and self._may_choose(newest.follower):
             await self._propose(newest)
             return
         nodes = self._candidates(now, is_needed=is_needed)
         follower = await choice.first_responding(self._brokers, nodes) if nodes and self._brokers else None
         is_wanted = not self._is_settled() if is_needed else follower is not None
         if is_wanted and self._may_choose(follower):
-            link = await (self._go_alone() if follower is None else self._pair_with(follower, is_needed=is_needed))
-            if link is not None:
-                await self._propose(link)
+            feed = await (self._go_alone() if follower is None else self._pair_with(follower, is_needed=is_needed))
+            if feed is not None:
+                await self._propose(feed)
 
-    def _is_settled(self, besides: Link | None = None) -> bool:
+    def _is_settled(self, besides: Feed | None = None) -> bool:
         """Whether the committed pairing will do, and no proposal is pending."""
         is_enough = self.state in (LeaderState.PAIRED, LeaderState.ALONE)
         is_enough |= self.is_stopping and self.state is LeaderState.LOSING
-        return self._has_ended or (is_enough and all(link in (self._committed, besides) for link in self._links))
+        return self._has_ended or (is_enough and all(feed in (self._committed, besides) for feed in self._feeds))
 
     def _serves(self, follower: NodeRow | None) -> bool:
         if follower is None:
@@ -295,12 +295,12 @@ class CopyLeader:
 
     # --- changing
 
-    async def _pair_with(self, follower: NodeRow, *, is_needed: bool) -> Link | None:
+    async def _pair_with(self, follower: NodeRow, *, is_needed: bool) -> Feed | None:
         """Begin to await a new follower. Return the pairing when it may be proposed, or None if it was given up."""
         assert self._brokers is not None
         self._number += 1
         floors = self._backlog.set_floors()
-        link = FollowerLink(
+        feed = FollowerFeed(
             copy_id=CopyId(self._node_id, self._broker_epoch, self._number),
             leader_volume=self._own.volume.uuid,
             follower=follower,
@@ -315,21 +315,21 @@ class CopyLeader:
         def is_ready() -> bool:
             # An earlier release takes no backlog. As there, the bucket is awaited only while the old follower confirms.
             has_old_copy = self.state in (LeaderState.PAIRED, LeaderState.LOSING)
-            return link.is_complete or not (link.takes_backlog or has_old_copy)
+            return feed.is_complete or not (feed.takes_backlog or has_old_copy)
 
         def is_futile() -> bool:
-            is_in_the_way = is_needed or (link.lacks_room and self._backlog.is_stuck and self.follower is not None)
-            is_unfit = link.is_failed or link.is_leaving or not self._may_choose(follower)
-            return is_unfit or (is_in_the_way and self._is_settled(besides=link))
+            is_in_the_way = is_needed or (feed.lacks_room and self._backlog.is_stuck and self.follower is not None)
+            is_unfit = feed.is_failed or feed.is_leaving or not self._may_choose(follower)
+            return is_unfit or (is_in_the_way and self._is_settled(besides=feed))
 
-        if await self._prepare(link, is_ready, is_futile):
-            return link
-        link.dismiss()
-        self._dismissed.append(link)
+        if await self._prepare(feed, is_ready, is_futile):
+            return feed
+        feed.dismiss()
+        self._dismissed.append(feed)
         self._retry_at = asyncio.get_running_loop().time() + (_RETRY_S if self.state is LeaderState.PAIRED else 0)
         return None
 
-    async def _go_alone(self) -> Link | None:
+    async def _go_alone(self) -> Feed | None:
         """Return a pairing without a follower when the bucket has what the old copy has, or None if that takes too long.
 
         Acknowledgements stop for the last upload and the commit. An earlier upload keeps that time short.
@@ -340,15 +340,15 @@ class CopyLeader:
             return None
         await self._finish_promised_writes()
         self._number += 1
-        link = Link(self._number, self._queue.released, self._floors_of_old_copy())
+        feed = Feed(self._number, self._queue.released, self._floors_of_old_copy())
         loop = asyncio.get_running_loop()
         deadline = loop.time() + _UPLOAD_S
 
         def is_futile() -> bool:
-            is_late = loop.time() >= deadline and not link.is_complete
-            return is_late or self._is_settled(besides=link) or not self._may_choose(None)
+            is_late = loop.time() >= deadline and not feed.is_complete
+            return is_late or self._is_settled(besides=feed) or not self._may_choose(None)
 
-        return link if await self._prepare(link, lambda: link.is_complete, is_futile) else None
+        return feed if await self._prepare(feed, lambda: feed.is_complete, is_futile) else None
 
     async def _finish_promised_writes(self) -> None:
         """Hold back new promised writes, and let a follower that still confirms finish those that have offsets.
@@ -370,13 +370,13 @@ class CopyLeader:
             return self._backlog.set_floors(cache(self._promises.is_promised))
         return self._backlog.set_floors()
 
-    async def _prepare(self, link: Link, is_ready: Callable[[], bool], is_futile: Callable[[], bool]) -> bool:
+    async def _prepare(self, feed: Feed, is_ready: Callable[[], bool], is_futile: Callable[[], bool]) -> bool:
         """Await a new pairing, and return True when it is ready. If it becomes futile first, stop awaiting it.
 
         A proposal cannot be taken back. So it is made only while a controller responds.
         """
         self._put_off_rebalance()
-        self._links.append(link)
+        self._feeds.append(feed)
         self._confirm()
         asked = self._start_task("call of the controller", self._reach_controller())
         try:
@@ -385,7 +385,7 @@ class CopyLeader:
             asked.cancel()
         if not is_futile():
             return True
-        self._links.remove(link)  # SAFETY: it was never proposed
+        self._feeds.remove(feed)  # SAFETY: it was never proposed
         self._confirm()
         return False
 
@@ -398,14 +398,14 @@ class CopyLeader:
             else:
                 return
 
-    async def _propose(self, link: Link) -> None:
+    async def _propose(self, feed: Feed) -> None:
         """Submit SetFollower once. Whatever the response, the pairing stays awaited until a later one is committed."""
         command = SetFollower(
             node_id=self._node_id,
             broker_epoch=self._broker_epoch,
-            number=link.number,
-            follower_id=NO_NODE if link.follower is None else link.follower.node_id,
-            follower_epoch=0 if link.follower is None else link.follower.broker_epoch,
+            number=feed.number,
+            follower_id=NO_NODE if feed.follower is None else feed.follower.node_id,
+            follower_epoch=0 if feed.follower is None else feed.follower.broker_epoch,
             has_waited=self._has_waited(),
         )
         with contextlib.suppress(Retry, NotMine):

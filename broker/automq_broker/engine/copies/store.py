@@ -17,7 +17,7 @@ from crc32c import crc32c
 from automq_broker.cache.tail import TailCache
 from automq_broker.engine.copies.choice import PROBE
 from automq_broker.engine.copies.copy import Copy, CopyState, InMemory, Section, Spilled
-from automq_broker.engine.copies.link import TICK_S
+from automq_broker.engine.copies.feed import TICK_S
 from automq_broker.engine.saved_copies import Index, SavedCopies
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
 from automq_broker.metadata import copies
@@ -65,7 +65,7 @@ class CopyStore:
         self.copies: dict[CopyId, Copy] = {}
         self._receiving = 0
         """The number of copies among which the room is shared."""
-        self.has_copies = asyncio.Event()
+        self.is_not_empty = asyncio.Event()
         self.is_leaving = False
         """Whether this broker is stopping. It then asks its leaders to choose others, and begins no copy."""
 
@@ -145,7 +145,7 @@ class CopyStore:
     def _add(self, copy: Copy) -> Copy:
         self.copies[copy.id] = copy
         self._count_receiving()
-        self.has_copies.set()
+        self.is_not_empty.set()
         return copy
 
     def _count_receiving(self) -> None:
@@ -182,13 +182,13 @@ class CopyStore:
     async def run(self) -> None:
         """Count the leaders' silence, and drop the copies whose pairings are over, forever."""
         while True:
-            await self.has_copies.wait()
+            await self.is_not_empty.wait()
             await asyncio.sleep(TICK_S)
             self.drop_ended()
             for copy in self.copies.values():
                 copy.silent_ticks += 1
             if not self.copies:
-                self.has_copies.clear()
+                self.is_not_empty.clear()
             self._cache.set_budget(self._cache_bytes - min(self.memory_bytes, self._memory_bytes_max))
             if 2 * (self.memory_bytes + self.spilled_bytes) > self._memory_bytes_max:
                 self._measure_spill_room()

@@ -7,7 +7,7 @@ from itertools import chain
 from typing import Final
 
 from automq_broker.engine.copies.copy import Copy, CopyState
-from automq_broker.engine.copies.link import POLL_S, TICK_S
+from automq_broker.engine.copies.feed import POLL_S, TICK_S
 from automq_broker.engine.engine import Engine
 from automq_broker.kernel.errors import Retry
 from automq_broker.metadata import copies, features

@@ -11,7 +11,7 @@ from typing import Final
 
 from automq_broker.concurrency.time_slicer import Priority, run_sliced
 from automq_broker.engine.copies.copy import Copy, CopyState
-from automq_broker.engine.copies.link import TICK_S
+from automq_broker.engine.copies.feed import TICK_S
 from automq_broker.engine.data_store import DataStore
 from automq_broker.engine.dependencies import EngineDependencies
 from automq_broker.engine.engine import Engine
@@ -50,7 +50,7 @@ class CopyTakeovers:
         try:
             while True:
                 if not watches:
-                    await store.has_copies.wait()
+                    await store.is_not_empty.wait()
                 for copy_id in [each for each in watches if each not in store.copies]:
                     watches.pop(copy_id).cancel()
                 for copy in store.copies.values():

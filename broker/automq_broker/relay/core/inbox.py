@@ -14,7 +14,7 @@ from typing import Final
 from crc32c import crc32c
 
 from automq_broker.relay.core.messages import Buffer, Consumed, Fetched, Stored
-from automq_broker.relay.core.model import POLL_S, WINDOW_BYTES_MIN, Link, Objects, Stream, Timer
+from automq_broker.relay.core.model import POLL_S, WINDOW_BYTES_MIN, Objects, RelayLink, Stream, Timer
 
 _WINDOW_BYTES_MAX: Final = 16 << 20
 _WINDOWS_IN_FREE_MEMORY: Final = 8
@@ -49,7 +49,7 @@ class Inbox:
         share = (self._limit_bytes - self.held_bytes) // _WINDOWS_IN_FREE_MEMORY
         return max(WINDOW_BYTES_MIN, min(_WINDOW_BYTES_MAX, share))
 
-    def fetch(self, link: Link, notice: Stored) -> None:
+    def fetch(self, link: RelayLink, notice: Stored) -> None:
         """Read a range of an object, or decline it if GETs that hang have used up their memory."""
         size = sum(length for _, _, length in notice.pieces)
         if self.get_bytes and self.get_bytes + size > self._get_limit_bytes:
@@ -113,7 +113,7 @@ class Inbox:
             if (is_scarce and stalled_s > _STALLED_S) or (stream.length is not None and stalled_s > _CLOSING_S):
                 self._evict(stream)
 
-    def _get_ended(self, link: Link, notice: Stored, size: int, data: Buffer | None) -> None:
+    def _get_ended(self, link: RelayLink, notice: Stored, size: int, data: Buffer | None) -> None:
         self.get_bytes -= size
         if data is None or len(data) != size or crc32c(data) != notice.crc:
             link.wire.send(Fetched(notice.key, False))

@@ -80,7 +80,7 @@ class Timer(Protocol):
 
 
 @dataclass(slots=True, eq=False)
-class Link:
+class RelayLink:
     """The state of the connection to one other relay."""
 
     wire: Wire
@@ -100,7 +100,7 @@ class Stream:
     """The state of one client connection at one of its two relays."""
 
     stream_id: int
-    link: Link
+    link: RelayLink
     socket: Socket
     meter: RateMeter
     round_trips: RoundTrips

@@ -16,7 +16,7 @@ from crc32c import crc32c
 
 from automq_broker.relay.core.allowance import Allowance
 from automq_broker.relay.core.messages import Buffer, Data, Fetched, Stored
-from automq_broker.relay.core.model import Link, Objects, RelayConfig, Stream, Timer
+from automq_broker.relay.core.model import Objects, RelayConfig, RelayLink, Stream, Timer
 
 PUTS_MAX: Final = 32
 """The most PUTs in flight."""
@@ -45,7 +45,7 @@ _Range = dict[int, _Piece]
 class _Object:
     """An object that is being collected, written or read. `ranges` are those that are not confirmed yet."""
 
-    ranges: dict[Link, _Range] = field(default_factory=dict)
+    ranges: dict[RelayLink, _Range] = field(default_factory=dict)
     size: int = 0
     due_at: float = float("inf")
     """When to write the object while it is being collected, and when to give up on the bucket after that."""
@@ -70,7 +70,7 @@ class Outbox:
         self._batch = _Object()
         self._in_flight: dict[str, _Object] = {}
         self._puts = 0
-        self._to_probe: dict[Link, None] = {}
+        self._to_probe: dict[RelayLink, None] = {}
         self._probe_at = 0.0
         self.held_bytes = 0
         self.sent_bytes = Counter({BUCKET: 0, DIRECT: 0, FALLBACK: 0, LIMITED: 0})
@@ -98,7 +98,7 @@ class Outbox:
         else:
             self._collect(stream, offset, data)
 
-    def fetched(self, link: Link, answer: Fetched) -> None:
+    def fetched(self, link: RelayLink, answer: Fetched) -> None:
         """Handle the other relay's answer about its range of an object. A late answer is ignored."""
         stored = self._in_flight.get(answer.key)
         pieces = None if stored is None else stored.ranges.pop(link, None)
@@ -132,7 +132,7 @@ class Outbox:
         if self._to_probe:
             self._timer.wake_by(self._probe_at)
 
-    def forget(self, link: Link) -> None:
+    def forget(self, link: RelayLink) -> None:
         """Drop everything that is meant for a link that has closed."""
         self._to_probe.pop(link, None)
         self._take_from_batch(link)
@@ -163,7 +163,7 @@ class Outbox:
         self.sent_bytes[LIMITED] += len(data)
         link.wire.send(Data(stream.stream_id, offset, data))
 
-    def _send_piece(self, link: Link, stream_id: int, piece: _Piece, path: str) -> None:
+    def _send_piece(self, link: RelayLink, stream_id: int, piece: _Piece, path: str) -> None:
         offset = piece.offset
         for chunk in piece.chunks:
             link.wire.send(Data(stream_id, offset, chunk))
@@ -184,7 +184,7 @@ class Outbox:
         if batch.size >= self._config.object_bytes:
             self._write_batch()
 
-    def _take_from_batch(self, link: Link) -> _Range:
+    def _take_from_batch(self, link: RelayLink) -> _Range:
         pieces = self._batch.ranges.pop(link, {})
         size = sum(piece.size for piece in pieces.values())
         self._batch.size -= size
@@ -199,7 +199,7 @@ class Outbox:
     def _write(self, stored: _Object) -> None:
         key = next(self._keys)
         segments: list[Buffer] = []
-        notices: dict[Link, Stored] = {}
+        notices: dict[RelayLink, Stored] = {}
         start = 0
         for link, pieces in stored.ranges.items():
             crc = 0
@@ -215,7 +215,7 @@ class Outbox:
         self._puts += 1
         self._objects.put(key, segments, partial(self._put_ended, key, notices))
 
-    def _put_ended(self, key: str, notices: dict[Link, Stored], is_stored: bool) -> None:
+    def _put_ended(self, key: str, notices: dict[RelayLink, Stored], is_stored: bool) -> None:
         stored = self._in_flight[key]
         stored.is_being_put = False
         self._puts -= 1
@@ -233,7 +233,7 @@ class Outbox:
             self._fall_back(link, pieces)
         self._release_if_done(key)
 
-    def _fall_back(self, link: Link, pieces: _Range) -> None:
+    def _fall_back(self, link: RelayLink, pieces: _Range) -> None:
         """Send a range on its link, followed by the link's part of the batch, and stop using the bucket for that link."""
         link.is_fallback = True
         for stream_id, piece in (*pieces.items(), *self._take_from_batch(link).items()):

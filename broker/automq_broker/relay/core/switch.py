@@ -16,7 +16,7 @@ from automq_broker.relay.core.messages import (
     Stored,
     Window,
 )
-from automq_broker.relay.core.model import POLL_S, Link, Objects, RelayConfig, Socket, Stream, Timer, Wire
+from automq_broker.relay.core.model import POLL_S, Objects, RelayConfig, RelayLink, Socket, Stream, Timer, Wire
 from automq_broker.relay.core.outbox import Outbox
 from automq_broker.relay.core.round_trips import RoundTrips
 
@@ -35,7 +35,7 @@ class Switch:
         self._wire_limit_bytes = half // 4
         self.outbox = Outbox(config, objects, timer, key_prefix, self._object_limit_bytes)
         self.inbox = Inbox(objects, timer, half, self.end)
-        self._links: dict[Link, None] = {}
+        self._links: dict[RelayLink, None] = {}
         self._paused: dict[Stream, None] = {}
         self._window = self.inbox.window
         self._may_go_direct = config.direct_bytes_per_s > 0
@@ -45,14 +45,14 @@ class Switch:
 
     # --- links ----------------------------------------------------------------------------------------------------
 
-    def link_opened(self, wire: Wire, *, is_caller: bool) -> Link:
+    def link_opened(self, wire: Wire, *, is_caller: bool) -> RelayLink:
         """Register a connection to another relay. `is_caller` must be true at exactly one end."""
-        link = Link(wire, next_stream_id=1 if is_caller else 2)
+        link = RelayLink(wire, next_stream_id=1 if is_caller else 2)
         self._links[link] = None
         wire.send(Window(self._window))
         return link
 
-    def link_closed(self, link: Link) -> None:
+    def link_closed(self, link: RelayLink) -> None:
         """Close a link's streams, each after the bytes that have arrived without a gap."""
         del self._links[link]
         self.outbox.forget(link)
@@ -62,7 +62,7 @@ class Switch:
             self.inbox.drop_early(stream)
             self._other_end_closed(stream, stream.written)
 
-    def received(self, link: Link, message: Message) -> None:
+    def received(self, link: RelayLink, message: Message) -> None:
         """Handle a message from another relay. The shell handles `Open` by calling `accept`."""
         match message:
             case Data(stream_id, offset, payload) if stream_id in link.streams:
@@ -83,14 +83,14 @@ class Switch:
 
     # --- sockets --------------------------------------------------------------------------------------------------
 
-    def open(self, link: Link, socket: Socket, listener: str, host: str, port: int) -> Stream:
+    def open(self, link: RelayLink, socket: Socket, listener: str, host: str, port: int) -> Stream:
         """Start a stream from a client at `host` and `port` to a listener of the broker at the other end of `link`."""
         stream_id = link.next_stream_id
         link.next_stream_id += 2
         link.wire.send(Open(stream_id, listener, host, port))
         return self._register(link, stream_id, socket, None)
 
-    def accept(self, link: Link, request: Open, socket: Socket) -> Stream:
+    def accept(self, link: RelayLink, request: Open, socket: Socket) -> Stream:
         """Register the socket of a stream that the other relay has opened."""
         return self._register(link, request.stream_id, socket, (request.host, request.port))
 
@@ -157,7 +157,7 @@ class Switch:
         """The bytes that are being read from the bucket or wait for their socket."""
         return self.inbox.held_bytes + self.inbox.get_bytes
 
-    def _register(self, link: Link, stream_id: int, socket: Socket, client: tuple[str, int] | None) -> Stream:
+    def _register(self, link: RelayLink, stream_id: int, socket: Socket, client: tuple[str, int] | None) -> Stream:
         now = self._timer.now()
         round_trips = RoundTrips(now, is_client=client is None)
         stream = link.streams[stream_id] = Stream(stream_id, link, socket, stream_meter(now), round_trips, client)

@@ -137,8 +137,8 @@ def _outlook(world: World, zone: str, broker: Broker) -> _Outlook:
     if zone not in world.zones_without_hosts and world.needs_no_proof(node_id):
         return _MOVE
     choices = _choices_with_disks(world, "ID" if broker.is_regional else f"--zone {zone}")
-    has_copies = world.durability is not None and world.durability.copies_across_zones and not broker.is_regional
-    return _Outlook(False, f"{_COPIES_ARE_SAFE}. {choices}" if has_copies else choices)
+    is_copied = world.durability is not None and world.durability.copies_across_zones and not broker.is_regional
+    return _Outlook(False, f"{_COPIES_ARE_SAFE}. {choices}" if is_copied else choices)
 
 
 def _has_regional_broker(world: World) -> bool:

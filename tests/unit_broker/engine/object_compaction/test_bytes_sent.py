@@ -41,15 +41,15 @@ class Outcome(NamedTuple):
 
 
 async def outcome(
-    partitions: int, mib_per_s: float, *, has_copies: bool = True, config: EngineConfig = POD, **topic: str
+    partitions: int, mib_per_s: float, *, can_copy: bool = True, config: EngineConfig = POD, **topic: str
 ) -> Outcome:
     """Produce 150 MiB to each partition, and merge."""
-    world = World(store=MemoryStore(part_bytes_min=5 * UNIT, has_copies=has_copies), wanted_bytes=2048 * UNIT)
+    world = World(store=MemoryStore(part_bytes_min=5 * UNIT, can_copy=can_copy), wanted_bytes=2048 * UNIT)
     async with world.life(config=config) as life:
         life.budgets = Budgets(tail_cache_bytes=512 * UNIT, block_cache_bytes=256 * UNIT)
         some = await opened(life, partitions, cleanup_policy="delete", **topic)
         engine, value = life.running.engine, bytes(UNIT)
-        engine.copier.is_supported = has_copies
+        engine.copier.is_supported = can_copy
         life.bucket.faults.latency_s = 0.02, 0.1
         for _ in range(150):
             batch = encode_batch([Record(timestamp=LoopClock().now_ms(), value=value)])
@@ -76,7 +76,7 @@ def test_busy_partitions_are_sent_once(partitions: int, mib_per_s: int) -> None:
 
 
 def test_store_that_cannot_copy_gets_each_byte_twice() -> None:
-    found = run_virtual(outcome(12, 50, has_copies=False))
+    found = run_virtual(outcome(12, 50, can_copy=False))
     assert (found.sent, found.read) == pytest.approx((2, 1), abs=0.1)
 
 

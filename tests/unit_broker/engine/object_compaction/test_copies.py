@@ -156,7 +156,7 @@ def test_damaged_input_is_quarantined_and_never_copied_into_a_live_object(damage
     run_virtual(scenario())
 
 
-@pytest.mark.parametrize("missing", ["has_copies", "has_copy_checksums"])
+@pytest.mark.parametrize("missing", ["can_copy", "has_copy_checksums"])
 def test_store_that_cannot_copy_gets_uploads_and_one_warning(missing: str, caplog) -> None:
     async def scenario() -> None:
         world = new_world(**{missing: False})

@@ -35,7 +35,7 @@ StartTask = Callable[[str, Coroutine[Any, Any, Any]], asyncio.Task[Any]]
 
 
 class Phase(Enum):
-    """How far a link to a follower has come. It never goes back."""
+    """How far a feed to a follower has come. It never goes back."""
 
     OPENING = auto()
     SENDING = auto()
@@ -45,7 +45,7 @@ class Phase(Enum):
     CLOSED = auto()
 
 
-class Link:
+class Feed:
     """A pairing without a follower. It confirms nothing until it is committed, and then everything."""
 
     follower: NodeRow | None = None
@@ -90,7 +90,7 @@ class Link:
         """Stop sending."""
 
 
-class FollowerLink(Link):
+class FollowerFeed(Feed):
     """A pairing with a follower. It sends the frames from the queue's first unreleased one on, and `backlog` beside them.
 
     `on_response()` is called after each request.
@@ -139,32 +139,32 @@ class FollowerLink(Link):
 
     @property
     def is_failed(self) -> bool:
-        """See Link.is_failed."""
+        """See Feed.is_failed."""
         return self.phase in (Phase.DISMISSING, Phase.CLOSED) or self._silent_ticks >= _SILENT_TICKS_MAX
 
     @property
     def is_complete(self) -> bool:
-        """See Link.is_complete."""
+        """See Feed.is_complete."""
         return self.phase is Phase.SENDING and (self._has_backlog or self.floors.are_reached)
 
     @property
     def full_at(self) -> float:
-        """See Link.full_at."""
+        """See Feed.full_at."""
         backlog_bytes = self._backlog_bytes if self._backlog_bytes and not self.floors.are_reached else 0
         return max(self._queue.stored, self.start) + self._allowed_bytes - backlog_bytes
 
     def commit(self) -> None:
-        """See Link.commit."""
+        """See Feed.commit."""
         assert self.phase is not Phase.OPENING
 
     def send(self) -> None:
-        """See Link.send."""
+        """See Feed.send."""
         if self.phase is Phase.SENDING and not self._is_paused:
             while self._sent < self._queue.end and len(self._in_flight) < _IN_FLIGHT_MAX:
                 self._request()
 
     def tick(self) -> None:
-        """See Link.tick."""
+        """See Feed.tick."""
         self._silent_ticks += 1
         self._is_paused = False
         if not self._in_flight and self.phase is not Phase.CLOSED:
@@ -182,7 +182,7 @@ class FollowerLink(Link):
             self._request()
 
     def close(self) -> None:
-        """See Link.close."""
+        """See Feed.close."""
         self.phase = Phase.CLOSED
         self._filling.cancel()
         for task in self._in_flight:
@@ -229,7 +229,7 @@ class FollowerLink(Link):
         self._on_response()
 
     async def _exchange(self, request: CopyBatchesRequest) -> CopyBatchesResponse | None:
-        """Return the response if the follower has accepted the request and the link continues."""
+        """Return the response if the follower has accepted the request and the feed continues."""
         response: CopyBatchesResponse | None
         try:
             response = await self._brokers.request(self.follower.node_id, request)
