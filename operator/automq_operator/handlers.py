@@ -33,7 +33,7 @@ import kopf
 from automq_operator.kube import Change, Kind, KubeError
 from automq_operator.observe.api.informers import Informer
 from automq_operator.platforms.kubernetes.api.client import KubernetesClient, connect
-from automq_operator.platforms.kubernetes.api.kopf_session import KopfSession
+from automq_operator.platforms.kubernetes.api.kopf_session import WATCH_MAX_S, KopfSession
 
 _LOG: Final = logging.getLogger("automq_operator")
 _RETRY_S: Final = 1.0
@@ -57,8 +57,7 @@ def configure(settings: kopf.OperatorSettings) -> None:
     # Retry forever. If kopf gave up on one namespace, it would stop watching all others too.
     settings.networking.error_backoffs = repeat(_RETRY_S)
     settings.watching.server_timeout = 60
-    # A last resort against a proxy that keeps a connection open after the API server is gone.
-    settings.watching.client_timeout = 75
+    settings.watching.client_timeout = WATCH_MAX_S
     settings.watching.chunk_size = 500
     # COST: kopf keeps a task and the last event for each changed object until that task has been idle for this long.
     settings.queueing.idle_timeout = 0.01
@@ -111,8 +110,9 @@ def _registry(kind: Kind, session: KopfSession, login: kopf.ConnectionInfo) -> k
 async def watch(kind: Kind, informers: Sequence[Informer], *, restore_signals: Callable[[], None]) -> None:
     """Keep the informers of a custom resource kind current through kopf, until cancelled.
 
-    kopf stops on some API errors, such as a deleted CRD, and it never watches a kind that its one discovery has missed. In
-    both cases this function starts a new instance, and the other kinds and all reconcilers keep running.
+    kopf stops on some API errors, such as a deleted CRD, and it never watches a kind that its one discovery has missed. It
+    also keeps running when its session is broken. In all these cases this function starts a new instance, with the current
+    CA. The other kinds and all reconcilers keep running.
     `restore_signals` reinstalls the process's signal handlers, which each kopf instance replaces.
     """
     logging.getLogger("kopf._cogs.clients.watching").addFilter(_is_worth_logging)
@@ -136,6 +136,7 @@ async def watch(kind: Kind, informers: Sequence[Informer], *, restore_signals: C
             stop_flag=stop,
         )
         restore_signals()
+        tasks = [*tasks, asyncio.create_task(session.broken.wait())]
         try:
             await asyncio.wait(tasks, timeout=discovery_s, return_when=asyncio.FIRST_COMPLETED)
             if session.watcher_tasks:

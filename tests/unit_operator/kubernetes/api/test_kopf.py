@@ -19,6 +19,7 @@ from automq_operator.observe.api.informers import Informers
 from automq_operator.platforms.kubernetes.api import kopf_session
 from automq_operator.platforms.kubernetes.api.client import connect
 from fakes.kubernetes.discovery import discovery
+from fakes.security.certificates import Authority
 from kubernetes.client import Configuration
 
 BOTH = {"shop", "team"}
@@ -27,7 +28,10 @@ BOTH = {"shop", "team"}
 class Api:
     """Serves the AutoMQUsers of cluster shop/orders, one per list page."""
 
-    def __init__(self) -> None:
+    def __init__(self, folder: Path) -> None:
+        self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self.ca_file = folder / "ca.pem"
+        self.rotate_ca()
         self.users: dict[tuple[str, str], Object] = {}
         self.version = 0
         self.kinds = [kube.USER]
@@ -36,6 +40,10 @@ class Api:
         self.hanging: set[str] = set()
         self.streams: dict[str, asyncio.Queue[Object | None]] = {}
         self.requests: Counter[str] = Counter()
+
+    def rotate_ca(self) -> None:
+        """Replace the CA in its file, and the certificate for new connections."""
+        self.tls.load_cert_chain(Authority(self.ca_file.parent, self.ca_file.stem).issue("localhost"))
 
     def put(self, namespace: str, name: str, uid: str = "") -> Object:
         self.version += 1
@@ -91,24 +99,28 @@ def scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., N
     monkeypatch.setattr(handlers, "_DISCOVERY_S", 1.0)
     monkeypatch.setattr(kopf_session, "_REQUEST_INTERVAL_S", 0.1)
     monkeypatch.setattr(kopf_session, "_CONFIRM_S", 0.05)
-    monkeypatch.setattr(handlers._Login, "as_ssl_context", lambda _: ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
 
     @asynccontextmanager
     async def serving(api: Api) -> AsyncIterator[None]:
         app = web.Application()
         app.router.add_route("*", "/{path:.*}", api.serve)
-        async with HttpServer(app) as server:
+        app.on_response_prepare.append(close_connection)
+        server = HttpServer(app)
+        await server.start_server(ssl=api.tls)
+        async with server:
+            cluster = {"server": f"https://127.0.0.1:{server.port}", "tls-server-name": "localhost"}
+            cluster["certificate-authority"] = str(api.ca_file)
             config = {
                 "current-context": "c",
                 "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
-                "clusters": [{"name": "c", "cluster": {"server": f"http://127.0.0.1:{server.port}"}}],
+                "clusters": [{"name": "c", "cluster": cluster}],
                 "users": [{"name": "u", "user": {"token": "dummy"}}],
             }
             (tmp_path / "config").write_text(json.dumps(config))
             yield
 
     async def run(play: Callable[[Api, Informers], Awaitable[None]]) -> None:
-        api = Api()
+        api = Api(tmp_path)
         api.put("shop", "a"), api.put("team", "b"), api.put("team", "c")
         async with serving(api):
             by_kopf = {kube.USER: partial(handlers.watch, restore_signals=lambda: None)}
@@ -123,6 +135,11 @@ def scenario(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., N
         await until(lambda: len(asyncio.all_tasks()) == 1)
 
     return lambda play: asyncio.run(run(play))
+
+
+async def close_connection(_: web.Request, response: web.StreamResponse) -> None:
+    """Make each request verify the server's current certificate."""
+    response.headers["Connection"] = "close"
 
 
 async def until(is_done: Callable[[], object]) -> None:
@@ -217,6 +234,44 @@ def test_the_watches_recover_after_all_requests_have_failed(scenario: Callable[.
         await sees(views, None)
         api.refusals, api.kinds = {}, [kube.USER]
         await started(api, views)
+
+    scenario(play)
+
+
+def test_kopf_is_restarted_if_a_watcher_was_cancelled(scenario: Callable[..., None]) -> None:
+    async def play(api: Api, views: Informers) -> None:
+        await started(api, views)
+        watchers = [each for each in asyncio.all_tasks() if each.get_name().startswith("watcher for")]
+        watchers[0].cancel()
+        api.put("shop", "d")
+        api.put("team", "e")
+        await sees(views, "adbce")
+
+    scenario(play)
+
+
+def test_a_cache_is_stale_if_no_watch_has_begun_for_too_long(
+    scenario: Callable[..., None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(kopf_session, "_SILENT_MAX_S", 1.0)
+
+    async def play(api: Api, views: Informers) -> None:
+        await started(api, views)
+        api.hanging = set(BOTH)
+        await sees(views, None)
+        api.hanging = set()
+        await sees(views, "abc")
+
+    scenario(play)
+
+
+def test_the_watches_trust_a_rotated_ca(scenario: Callable[..., None]) -> None:
+    async def play(api: Api, views: Informers) -> None:
+        await started(api, views)
+        api.rotate_ca()
+        api.end_watch("team")
+        api.put("team", "d")
+        await sees(views, "abcd")
 
     scenario(play)
 

@@ -6,12 +6,14 @@ kopf's handlers receive events, but not the end of a list, the objects that a ne
 informer needs all three, or an empty or stale cache would look like deleted resources. The session sees them in kopf's
 requests and responses. It gives each complete list to the informer in one piece; later changes arrive through the
 handler.
+
+The session also reports when kopf cannot recover by itself, and must be restarted (`KopfSession.broken`).
 """
 
 import asyncio
 import socket
 import ssl
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import aiohttp
@@ -24,6 +26,10 @@ _REQUEST_INTERVAL_S: Final = 1.0
 """Minimum seconds between two lists or two watches. A proxy may end every watch at once, and kopf does not pause then."""
 _CONFIRM_S: Final = 0.5
 """Seconds after which a resumed watch counts as working. The API server first accepts an expired version, then sends 410."""
+WATCH_MAX_S: Final = 75.0
+"""Seconds after which kopf ends a watch: a last resort against a proxy that keeps it open after the API server is gone."""
+_SILENT_MAX_S: Final = WATCH_MAX_S + 5.0
+"""Seconds without a new request after which kopf no longer counts as watching a namespace."""
 
 
 class _Response(aiohttp.ClientResponse):
@@ -39,14 +45,16 @@ class _Response(aiohttp.ClientResponse):
 class _NamespaceWatch:
     """Sends the list and watch requests that fill one cache of Kubernetes objects, and tracks whether it is up to date."""
 
-    def __init__(self, kind: Kind, informer: Informer) -> None:
+    def __init__(self, kind: Kind, informer: Informer, on_silence: Callable[[], None]) -> None:
         self._kind = kind
         self.informer = informer
+        self._on_silence = on_silence
         self._pages: list[Object] = []
         """The objects of the list in progress."""
         self._listed_version = 0
         self._started_at: dict[str, float] = {}
         self._confirmation: asyncio.TimerHandle | None = None
+        self._silence: asyncio.TimerHandle | None = None
 
     def apply(self, change: Change, obj: Object) -> None:
         """Pass an event to the informer, unless the cache is newer.
@@ -60,8 +68,9 @@ class _NamespaceWatch:
 
     def disconnect(self) -> None:
         """Record that the last watch has ended."""
-        if self._confirmation is not None:
-            self._confirmation.cancel()
+        for timer in (self._confirmation, self._silence):
+            if timer is not None:
+                timer.cancel()
         self.informer.mark_disconnected()
 
     async def send(self, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
@@ -71,6 +80,7 @@ class _NamespaceWatch:
             await self._pace("watch")
         # kopf sends a request only when the previous one has ended. Until the response arrives, changes may be missed.
         self.disconnect()
+        self._silence = asyncio.get_running_loop().call_later(_SILENT_MAX_S, self._on_silence)
         if not is_watch and "continue" not in request.url.query:
             self._pages = []
             await self._pace("list")
@@ -117,7 +127,9 @@ class KopfSession:
     def __init__(self, api: KubernetesClient, kind: Kind, informers: Sequence[Informer]) -> None:
         self._api = api
         self._kind = kind
-        self._watches = {each.namespace: _NamespaceWatch(kind, each) for each in informers}
+        self.broken = asyncio.Event()
+        """Set when a watcher has ended or has become silent, or when the API server's certificate is no longer trusted."""
+        self._watches = {each.namespace: _NamespaceWatch(kind, each, self.broken.set) for each in informers}
         self._http: aiohttp.ClientSession | None = None
         self.watcher_tasks: set[asyncio.Task[Any]] = set()
         """kopf's tasks that have listed or watched the kind. Empty as long as kopf has not discovered the kind."""
@@ -130,7 +142,7 @@ class KopfSession:
             connector=aiohttp.TCPConnector(limit=0, ssl=tls, socket_factory=_keepalive_socket),
             proxy=self._api.proxy_url,
             response_class=_Response,
-            middlewares=(self._observe, self._authenticate),
+            middlewares=(self._observe, self._authenticate, self._check_certificate),
         )
         return self._http
 
@@ -154,8 +166,11 @@ class KopfSession:
         *_, scope, namespace, plural = ("", "", *request.url.parts)
         if plural != self._kind.plural:  # API discovery
             return await handler(request)
-        if (task := asyncio.current_task()) is not None:
+        task = asyncio.current_task()
+        if task is not None and task not in self.watcher_tasks:
             self.watcher_tasks.add(task)
+            # kopf 1.45 does not notice that a watcher was cancelled, which the timer of an abandoned stream can do.
+            task.add_done_callback(lambda _: self.broken.set())
         return await self._watches[namespace if scope == "namespaces" else ""].send(request, handler)
 
     async def _authenticate(
@@ -165,6 +180,16 @@ class KopfSession:
         request.headers.update(await self._api.headers())
         request.server_hostname = self._api.configuration.tls_server_name
         return await handler(request)
+
+    async def _check_certificate(
+        self, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
+    ) -> aiohttp.ClientResponse:
+        """Report a certificate error. The CA may have been rotated, and kopf would retry with the old one forever."""
+        try:
+            return await handler(request)
+        except aiohttp.ClientConnectorCertificateError:
+            self.broken.set()
+            raise
 
 
 def _keepalive_socket(address: aiohttp.AddrInfoType) -> socket.socket:
