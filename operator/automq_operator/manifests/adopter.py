@@ -13,7 +13,15 @@ from automq_operator import names
 from automq_operator.manifests import config
 from automq_operator.manifests.anti_affinity import repelled_keys
 from automq_operator.manifests.cluster import Cluster, Manifest
-from automq_operator.manifests.pods import container_defaults, environment, mounts, pod_defaults, revision, volumes
+from automq_operator.manifests.pods import (
+    NOT_DISRUPTED,
+    container_defaults,
+    environment,
+    mounts,
+    pod_defaults,
+    revision,
+    volumes,
+)
 from automq_operator.persisted_state import RecoveryKey
 from automq_operator.steps import ADOPTER_DEADLINE_S, CreateAdopter
 
@@ -59,8 +67,7 @@ def adopter(
                 **_given_annotations(cluster),
                 names.RECOVERY: json.dumps(about, sort_keys=True),
                 names.REVISION: revision(cluster),
-                "karpenter.sh/do-not-disrupt": "true",
-                "cluster-autoscaler.kubernetes.io/safe-to-evict": "false",
+                **NOT_DISRUPTED,
             },
         },
         "spec": {

@@ -121,6 +121,9 @@ def _pod(
     cluster: Cluster, task: str, given: JobTemplate, arguments: list[str], files: list[storage.SecretFile]
 ) -> Manifest:
     account = given.service_account.annotations
+    annotations = pods.NOT_DISRUPTED | given.annotations
+    if account:
+        annotations[names.ACCOUNT] = pods.digest_of(account)
     optional = {
         "imagePullSecrets": cluster.spec.brokers.template.image_pull_secrets,
         "nodeSelector": given.node_selector,
@@ -139,7 +142,7 @@ def _pod(
     return {
         "metadata": {
             "labels": given.labels | names.job_selector(cluster.name, task),
-            "annotations": given.annotations | ({names.ACCOUNT: pods.digest_of(account)} if account else {}),
+            "annotations": annotations,
         },
         "spec": {
             **pods.restricted_pod(names.job(cluster.name, task)),

@@ -13,6 +13,11 @@ from automq_operator import names, shutdown_timeout
 from automq_operator.manifests import config, relay, schema_registry, spill, storage
 from automq_operator.manifests.cluster import Cluster, Manifest
 
+NOT_DISRUPTED: Final = {
+    "karpenter.sh/do-not-disrupt": "true",
+    "cluster-autoscaler.kubernetes.io/safe-to-evict": "false",
+}
+"""The annotations that make node autoscalers wait for a pod to finish."""
 GRACE_S: Final = 60
 """The least terminationGracePeriodSeconds of a broker; a shutdown takes 15 s by default.
 

@@ -84,6 +84,18 @@ def test_pods_are_restricted_and_run_valid_commands_whose_files_are_mounted(stor
         assert mounted == named | ({str(options["token_file"])} if command is backup_command else set())
 
 
+def test_node_autoscalers_wait_for_the_jobs_unless_the_template_says_otherwise() -> None:
+    evictable = {"annotations": {"karpenter.sh/do-not-disrupt": "false"}}
+    for template, value in (({}, "true"), (evictable, "false")):
+        found = built(backup=DAILY | {"template": template}, restore={"source": S3, "template": template})
+        scheduled = backup.cron_job(found, found.spec.backup)["spec"]["jobTemplate"]
+        for job in (scheduled, backup.restore_job(found, found.spec.restore)):
+            assert job["spec"]["template"]["metadata"]["annotations"] == {
+                "karpenter.sh/do-not-disrupt": value,
+                "cluster-autoscaler.kubernetes.io/safe-to-evict": "false",
+            }
+
+
 def test_schedule_without_a_target_takes_points_and_gets_no_bucket_credentials() -> None:
     made = built(storage=S3, backup={"schedule": "@hourly", "keepHours": 5})
     pod = backup.cron_job(made, made.spec.backup)["spec"]["jobTemplate"]["spec"]["template"]["spec"]
