@@ -1,10 +1,11 @@
 """The AutoMQCluster CRD: defaults, validation messages, and that the operator can parse what is stored."""
 
+import json
 from typing import Any
 
 import pytest
 from automq_operator.spec import AutoMQClusterSpec
-from fakes.kubernetes.admission import admit, broken_rules, definition, opened, schema
+from fakes.kubernetes.admission import CRDS, admit, broken_rules, definition, opened, schema
 
 
 def resource(**spec: Any) -> dict[str, Any]:
@@ -71,6 +72,16 @@ def test_scale_is_served_with_a_selector_that_is_a_string_and_replicas_that_are_
     assert schema()["properties"]["status"]["properties"]["selector"]["type"] == "string"
     assert scale["labelSelectorPath"] == ".status.selector"
     assert admit(resource())[0]["spec"]["brokers"]["replicas"] == 3
+
+
+@pytest.mark.parametrize("kind", sorted(path.stem.removesuffix("s") for path in CRDS.glob("*.yaml")))
+def test_each_crd_fits_into_the_annotation_of_kubectl_apply(kind: str) -> None:
+    """kubectl stores the applied object as JSON in an annotation, and an object's annotations may have 256 KiB."""
+    text = json.dumps(definition(kind), separators=(",", ":"))
+    for character in "<>&":  # Go escapes these
+        text = text.replace(character, f"\\u{ord(character):04x}")
+    other_annotations = 1024
+    assert len(text) + other_annotations <= 256 * 1024
 
 
 def test_the_schema_is_structural() -> None:
