@@ -104,6 +104,7 @@ def test_the_images_and_the_workflows_use_the_newest_supported_python():
         assert f"python:{newest}." in (ROOT / name).read_text()
     for name, line in (
         (".ci/run", f"NEWEST={newest}\n"),
+        (".github/workflows/dependencies.yml", f"python:{newest}-slim-bookworm "),
         ("e2e/images/images.py", f'PYTHON_VERSION = "{newest}"\n'),
         (".github/actions/setup/action.yml", f'default: "{newest}"\n'),
     ):
