@@ -12,7 +12,7 @@ zones: [eu-central-1a, eu-central-1b, eu-central-1c]
 # clientZones:
 #   subnets: [{zone: eu-central-1a, cidrs: [10.0.0.0/19]}]
 brokers:
-  replicas: 3
+  replicas: 3  # 6 if a zone has no other node
   resources: {requests: {cpu: "1", memory: 2Gi}, limits: {memory: 2Gi}}
   config:
     auto.create.topics.enable: false
