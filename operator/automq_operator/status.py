@@ -434,7 +434,7 @@ class AutoMQLinkStatus(_Part):
     copied_percent: int | None = None
     """Percentage of the source's offsets that the copy has, over the topics that are being copied."""
     lag_offsets: int | None = None
-    """Offsets that the source has and the copy lacks."""
+    """Offsets that the source has and the copy lacks. While the source is unreachable, the last known lag, or absent."""
     lag_seconds: float | None = None
     """Age of the newest source end offsets that the copy has reached. It grows while the source is unreachable."""
     remaining_seconds: int | None = None

@@ -550,7 +550,11 @@ LINK_LAG = _gauge(
     "Age of the newest source end offsets that all copied topics have reached. It grows while the source is away.",
     "link",
 )
-LINK_LAG_OFFSETS = _gauge("automq_link_lag_offsets", "Offsets that the source has and the copy lacks.", "link")
+LINK_LAG_OFFSETS = _gauge(
+    "automq_link_lag_offsets",
+    "Offsets that the source has and the copy lacks. While the source is away, it is the last known lag, or absent.",
+    "link",
+)
 LINK_RETENTION_USED = _gauge(
     "automq_link_lag_retention_ratio",
     "Largest ratio of a topic's lag to the source's retention.ms, or delete.retention.ms if it is compacted. "

@@ -26,7 +26,7 @@ from automq_broker.metadata.keyspace import (
     is_keyspace,
     json_of,
 )
-from automq_broker.metadata.link_rows import Gap, Link
+from automq_broker.metadata.link_rows import Gap, LastKnown, Link
 from automq_broker.metadata.rows import NO_NODE, ResourceType
 from automq_broker.security.acls import Acl, parse_acl
 
@@ -361,6 +361,9 @@ LINK_DEMOTIONS: Final = PerOwner(_declare("link-demoted", key=_UUID, value=INTEG
 
 LINK_GAPS: Final = PerOwner(_declare("link-gaps", key=_PARTITION, value=json_of(Gap, cached=16_384)))
 """The latest gap, by topic name and partition index."""
+
+LINK_LAST_KNOWN: Final = PerOwner(_declare("link-last-known", key=_UUID, value=json_of(LastKnown, cached=16_384)))
+"""The source's offsets of each topic that is behind, by topic id. See `link.control.last_known`."""
 
 LINK_FAILING_STEPS: Final = PerOwner(_declare("link-failing-steps", key=TEXT, value=TEXT))
 """A message about each of the controller's steps that keeps failing, by the reason that the status shows."""

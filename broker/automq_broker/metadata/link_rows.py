@@ -89,6 +89,27 @@ class Gap:
     at_ms: int
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LastKnown:
+    """What a link last knew about a topic at its source."""
+
+    reached_ms: int
+    """When the source reported the newest ends that the copy has reached."""
+    starts: tuple[int, ...] = ()
+    ends: tuple[int, ...] = ()
+    """The source's start offsets and high watermarks, by partition index."""
+    lacking: int = 0
+    """The offsets below the copy's start that the source has."""
+
+    def start(self, index: int) -> int:
+        """Return a partition's start offset, or 0 if none is stored."""
+        return self.starts[index] if index < len(self.starts) else 0
+
+    def end(self, index: int) -> int:
+        """Return a partition's high watermark, or 0 if none is stored."""
+        return self.ends[index] if index < len(self.ends) else 0
+
+
 def _matches(patterns: tuple[str, ...], name: str) -> bool:
     encoded = name.encode(errors="replace")
     return any(_compiled(pattern).fullmatch(encoded) for pattern in patterns)

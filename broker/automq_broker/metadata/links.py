@@ -18,6 +18,7 @@ from automq_broker.metadata.commands import Command, SetConfigs
 from automq_broker.metadata.internal_topics import INTERNAL_PARTITIONS
 from automq_broker.metadata.link_rows import EARLIEST as EARLIEST  # noqa: PLC0414
 from automq_broker.metadata.link_rows import Gap as Gap  # noqa: PLC0414
+from automq_broker.metadata.link_rows import LastKnown as LastKnown  # noqa: PLC0414
 from automq_broker.metadata.link_rows import Link as Link  # noqa: PLC0414
 from automq_broker.metadata.rows import LINK_CONFIG, NO_UUID, ResourceType, TopicRow
 from automq_broker.metadata.state_tables import StateTables
@@ -27,6 +28,9 @@ NOT_SEALED: Final = -1
 
 UNCHECKED_MS: Final = 1
 """The value in `LinkedTopic.caught_up_ms` of a compacted partition that may have missed a tombstone."""
+
+ALL_TOPICS: Final = NO_UUID
+"""The key of the `LastKnown` row that stands for the topics without a row of their own."""
 
 _OWN_IDS_FROM: Final = 1 << 50
 """Kafka counts producer ids from 0. This broker starts at the time in microseconds, which is above this value."""
@@ -291,6 +295,13 @@ def copy_since_ms(state: StateTables, link_name: str, topic_id: UUID) -> int:
     """Return when one of a link's topics last became a copy."""
     demoted_ms = keyspaces.LINK_DEMOTIONS.of(link_name).get(state, topic_id)
     return demoted_ms or linked_ms(state, link_name, topic_id)
+
+
+def last_known(state: StateTables, link_name: str, topic_id: UUID) -> LastKnown:
+    """Return what is stored about a topic at its source."""
+    keyspace = keyspaces.LINK_LAST_KNOWN.of(link_name)
+    stored = keyspace.get(state, topic_id) or keyspace.get(state, ALL_TOPICS)
+    return stored or LastKnown(reached_ms=copy_since_ms(state, link_name, topic_id))
 
 
 def gap_of(state: StateTables, link: Link, name: str, topic_id: UUID, index: int) -> Gap | None:

@@ -230,7 +230,8 @@ spec:
                 description: Percentage of the source's offsets that the copy has, over the topics that are being copied.
               lagOffsets:
                 type: integer
-                description: Offsets that the source has and the copy lacks.
+                description: Offsets that the source has and the copy lacks. While the source is unreachable, the last known
+                  lag, or absent.
               lagSeconds:
                 type: number
                 description: Age of the newest source end offsets that the copy has reached. It grows while the source is

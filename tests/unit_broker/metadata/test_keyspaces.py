@@ -17,7 +17,7 @@ from automq_broker.kernel.errors import ClientFault
 from automq_broker.metadata import keyspaces
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.keyspaces import RegisteredWal
-from automq_broker.metadata.links import Gap, Link
+from automq_broker.metadata.links import Gap, LastKnown, Link
 from automq_broker.metadata.records import ConfigsChanged
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.metadata.state import State
@@ -199,6 +199,11 @@ STORED = {
         keyspaces.LINK_GAPS.of("old"),
         {("t", 3): Gap(topic_id=UUID(int=1), start=5, end=9, offsets=4, at_ms=7)},
         {"t:3": '{"at_ms":7,"end":9,"offsets":4,"start":5,"topic_id":"00000000-0000-0000-0000-000000000001"}'},
+    ),
+    "link-last-known:old": (
+        keyspaces.LINK_LAST_KNOWN.of("old"),
+        {UUID(int=1): LastKnown(reached_ms=7, starts=(0, 2), ends=(5, 9), lacking=1)},
+        {"00000000-0000-0000-0000-000000000001": '{"ends":[5,9],"lacking":1,"reached_ms":7,"starts":[0,2]}'},
     ),
     "link-failing-steps:old": (keyspaces.LINK_FAILING_STEPS.of("old"), {"Reason": "x"}, {"Reason": "x"}),
     "link-groups-in-gaps:old": (keyspaces.LINK_GROUPS_IN_GAPS.of("old"), {"g": "x"}, {"g": "x"}),

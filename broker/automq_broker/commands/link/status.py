@@ -58,7 +58,7 @@ def list_links(client: LinkClient, as_json: bool) -> None:
                 each.bootstrap + (f" ({each.source_problem.reason})" if each.source_problem else ""),
                 _counts(each.topic_states) + _alarm(each),
                 _counts(each.group_states),
-                *_progress_cells(each.progress)[1:],
+                *_progress_cells(each)[1:],
             )
             for each in found.links
         )
@@ -81,14 +81,23 @@ def status(client: LinkClient, name: str, as_json: bool) -> None:
     source got writes after a promotion.
     """
     deadline = time.monotonic() + _MEASURING_S
-    while (found := client.status(name)).link.progress is None and time.monotonic() < deadline:
+    found = client.status(name)
+    while not _is_measured(found.link) and time.monotonic() < deadline:
         time.sleep(POLL_S)
+        found = client.status(name)
     if as_json:
         print_json(found.model_dump(mode="json"))
     else:
         _show_status(found)
     if found.link.source_problem or found.link.measured_ms is None or _alarm(found.link):
         raise click.exceptions.Exit(NEEDS_ATTENTION)
+
+
+def _is_measured(link: api.Link) -> bool:
+    """Whether waiting would bring no further figures."""
+    is_copying = any(link.topic_states.get(each) for each in (api.FOLLOWING, api.PAUSED, api.DRAINING))
+    has_figures = link.progress is not None or link.lag_seconds is not None
+    return link.measured_ms is not None and (has_figures or not is_copying)
 
 
 def _alarm(link: api.Link) -> str:
@@ -106,7 +115,7 @@ def _show_status(found: api.LinkStatus) -> None:
     click.echo(printable(f"Link {link.name} from {link.bootstrap} (cluster {link.source_cluster_id}){paused}"))
     click.echo(f"Topics: {_counts(link.topic_states)}. Groups: {_counts(link.group_states)}.\n")
     if found.topics:
-        rows = ((t.name, t.state, t.partitions, *_progress_cells(t.progress), _note(t)) for t in found.topics)
+        rows = ((t.name, t.state, t.partitions, *_progress_cells(t), _note(t)) for t in found.topics)
         print_table("", ("topic", "state", "partitions ", "copied ", "lag ", "behind ", "time left ", "note"), rows)
     if found.groups:
         print_table("", ("group", "state", "note"), ((each.name, each.state, each.message) for each in found.groups))
@@ -123,14 +132,16 @@ def _counts(states: Mapping[str, int]) -> str:
     return ", ".join(f"{count} {state}" for state, count in states.items()) or "none"
 
 
-def _progress_cells(measured: api.LinkProgress | None) -> tuple[str, str, str, str]:
+def _progress_cells(row: api.Link | api.LinkedTopic) -> tuple[str, str, str, str]:
     """Return the share that is copied, the lag in offsets, the lag in time, and the estimated time to catch up."""
+    measured = row.progress
     if measured is None:
-        return "", "", "", ""
+        return ("", "", "", "") if row.lag_seconds is None else ("?", "?", _duration(row.lag_seconds), "?")
+    at_most, at_least = ("", "") if measured.is_current else ("at most ", "at least ")
     total, left_s = measured.copied_offsets + measured.lag_offsets, measured.remaining_seconds
     return (
-        f"{100 * measured.copied_offsets // total if total else 100}%",
-        str(measured.lag_offsets),
+        f"{at_most}{100 * measured.copied_offsets // total if total else 100}%",
+        f"{at_least}{measured.lag_offsets}",
         _duration(measured.lag_seconds),
         "?" if left_s is None else _duration(left_s),
     )

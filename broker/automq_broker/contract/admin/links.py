@@ -130,6 +130,11 @@ class LinkProgress(Answer):
     remaining_seconds: float | None = Field(
         default=None, description="Estimated time to catch up. Null if unknown, or if the lag is not shrinking."
     )
+    is_current: bool = Field(
+        default=True,
+        description="False if the source did not report its ends. The figures then rest on the last known ends, and "
+        "the lag can be larger.",
+    )
 
 
 class Link(Answer):
@@ -157,8 +162,11 @@ class Link(Answer):
     topic_states: dict[str, int] = Field(description="Number of topics in each state.")
     group_states: dict[str, int] = Field(description="Number of groups in each state.")
     progress: LinkProgress | None = Field(
-        default=None, description="The total of the topics that are being copied. Null until it has been measured."
+        default=None,
+        description="The total of the topics that are being copied. Null until it has been measured, and while the "
+        "source does not answer and no lag is known.",
     )
+    lag_seconds: float | None = Field(default=None, description="As in `progress`, but also known without the source.")
     stray_offsets: int = Field(default=0, description="Offsets written at the source after topics were promoted.")
     problems: tuple[LinkProblem, ...] = Field(
         default=(), description="Failed topics, and matching topics that cannot be linked. At most 100."
@@ -189,7 +197,8 @@ class LinkedTopic(Answer):
     partitions: int
     reason: str = Field(default="", description="Why the topic failed, or why its last cut-over was given up.")
     message: str = Field(default="", description="The details of `reason`.")
-    progress: LinkProgress | None = Field(default=None, description="Null if promoted, failed or not yet measured.")
+    progress: LinkProgress | None = Field(default=None, description="Null if promoted, failed or unknown.")
+    lag_seconds: float | None = Field(default=None, description="As in `progress`, but also known without the source.")
     stray_offsets: int = Field(default=0, description="Offsets written at the source after the promotion.")
     missed_offsets: int = Field(default=0, description="Offsets that the source deleted before they were copied.")
     dropped_configs: tuple[str, ...] = Field(default=(), description="Configs of the source that are not copied.")

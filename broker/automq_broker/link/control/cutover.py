@@ -20,6 +20,7 @@ from typing import Final
 from automq_broker.link.control import fence, guarantees
 from automq_broker.link.control.context import Context, Linked, error_name, listed, partitions_of
 from automq_broker.link.control.discovery import mismatch
+from automq_broker.link.rules.progress import PartitionProgress
 from automq_broker.link.source import Position, SourceError, SourceUnavailable
 from automq_broker.metadata import links
 from automq_broker.metadata.links import NOT_SEALED, Link, TopicState
@@ -173,10 +174,7 @@ class Cutovers:
         reported = {
             (each.topic, each.partition): each for each in await self._context.leaders.cluster_progress(link.name)
         }
-        first = reported.get(waiting[0])
-        why = (
-            "its leader does not answer" if first is None else first.error or f"it lags by {first.lag_offsets} offsets"
-        )
+        why = _why_unsealed(reported.get(waiting[0]))
         names = [f"{each.topic}-{each.partition}" for each in waiting]
         return f"Not copied to the end in time: {listed(names)}. {names[0]}: {why}."
 
@@ -184,6 +182,14 @@ class Cutovers:
         await self._context.change(given_up(each, reason, detail, self._context.clock.now_ms()) for each in batch)
         self._last_error = ""
         log.warning("cut-over given up", extra={"link": link.name, "reason": str(reason), "detail": detail})
+
+
+def _why_unsealed(progress: PartitionProgress | None) -> str:
+    if progress is None:
+        return "its leader does not answer"
+    if progress.lag_offsets is None:
+        return progress.error or "the source has not reported its end"
+    return progress.error or f"it lags by {progress.lag_offsets} offsets"
 
 
 def _log_step(event: str, link: Link, topics: Sequence[Linked]) -> None:

@@ -11,6 +11,7 @@ from automq_broker.concurrency.gather import gather_or_cancel
 from automq_broker.link.control.acl_sync import sync_acls
 from automq_broker.link.control.context import TRANSIENT, Context
 from automq_broker.link.control.cutover import Cutovers
+from automq_broker.link.control.last_known import LastKnownWriter
 from automq_broker.link.control.monitor import Monitor, StartTask
 from automq_broker.link.control.topic_sync import TopicSync
 from automq_broker.link.rules.notes import Notes
@@ -36,6 +37,7 @@ class LinkTasks:
         self._monitor = monitor
         self._name = name
         self._topics = TopicSync(context)
+        self._last_known = LastKnownWriter(context)
         self._failing_since: dict[str, float] = {}
         self.cutovers = Cutovers(context)
         self.link_changed = asyncio.Event()
@@ -86,7 +88,8 @@ class LinkTasks:
                 await metadata.submit(Notes.FAILING_STEPS.changing(self._name, {reason: message}))
 
     async def _measure(self, link: Link) -> float:
-        await self._monitor.recent(link)
+        if (measured := await self._monitor.recent(link)) is not None:
+            await self._last_known.store_if_due(link, measured)
         return SYNC_INTERVAL_S
 
     async def _repeat(self, what: str, step: Callable[[Link], Awaitable[float]], wake: asyncio.Event) -> None:

@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
+from uuid import UUID
 
 from automq_broker.concurrency.time_slicer import Priority, TimeSlicer, run_sliced
 from automq_broker.contract.admin.links import LinkProblem, LinkProgress
@@ -18,11 +19,11 @@ from automq_broker.link.rules.groups import GroupReport
 from automq_broker.link.rules.progress import UNKNOWN, PartitionProgress
 from automq_broker.link.source import Listed, Position, SourceError, SourceMetadata, TopicPartition
 from automq_broker.metadata import hidden, links
-from automq_broker.metadata.links import EARLIEST, Link, TopicState
+from automq_broker.metadata.links import EARLIEST, LastKnown, Link, TopicState
 from automq_broker.wire.codes import ErrorCode
 
 _SOURCE_TIMEOUT_S: Final = 8.0
-_PARTITION_COST: Final = 4
+_PARTITION_COST: Final = 6
 _FRESH_S: Final = 1.0
 _USABLE_S: Final = 30.0
 _WAIT_S: Final = 1.5
@@ -39,10 +40,15 @@ StartTask = Callable[[str, Coroutine[Any, Any, Any]], asyncio.Task[Any]]
 class TopicLag(NamedTuple):
     """One topic's totals over its partitions."""
 
+    topic_id: UUID
+    starts: tuple[int, ...]
+    ends: tuple[int, ...]
+    """The source's offsets, by partition index."""
+    is_current: bool
+    """Whether the source has just reported all ends. Otherwise some are the last known ones, and the lag can be larger."""
     copied: int
     lag: int
     lag_seconds: float
-    source_end: int
     gain_per_second: float
     """The rate at which the lag shrinks."""
     open_transactions: int
@@ -57,6 +63,27 @@ class TopicLag(NamedTuple):
     """Whether a leader must still check a compacted partition for missed tombstones before it seals."""
     lacking: int
     """The offsets below the copy's start that the source has, as after an undeletion there. They are not in `lag`."""
+
+
+class _Answers(NamedTuple):
+    """What one measurement has read. Each mapping lacks the partitions for which there was no answer."""
+
+    leaders: Mapping[TopicPartition, PartitionProgress]
+    starts: Mapping[TopicPartition, Listed]
+    ends: Mapping[TopicPartition, Listed]
+    own_starts: Mapping[TopicPartition, int]
+
+
+class _Offsets(NamedTuple):
+    """One partition's part of a `TopicLag`."""
+
+    start: int
+    end: int
+    is_current: bool
+    copied: int
+    lag: int
+    lacking: int
+    lag_seconds: float
 
 
 @dataclass(kw_only=True)
@@ -76,16 +103,28 @@ class Measurement:
     """The selected topics that are not linked, with the reason `Pending` if nothing prevents it."""
 
 
-def progress_of(lags: Sequence[TopicLag]) -> LinkProgress:
-    """Return the total progress of some topics."""
+def progress_of(lags: Sequence[TopicLag]) -> LinkProgress | None:
+    """Return the total progress of some topics, or None if it is not known whether they lack anything."""
     lag = sum(each.lag + each.lacking for each in lags)
+    is_current = all(each.is_current for each in lags)
+    if not (lag or is_current):
+        return None
     gain = sum(each.gain_per_second for each in lags)
+    remaining_seconds = None if lag else 0.0
+    if lag and is_current and gain > 0:
+        remaining_seconds = round(lag / gain, 1)
     return LinkProgress(
         copied_offsets=sum(each.copied for each in lags),
         lag_offsets=lag,
-        lag_seconds=round(max((each.lag_seconds for each in lags), default=0.0), 3),
-        remaining_seconds=0.0 if not lag else round(lag / gain, 1) if gain > 0 else None,
+        lag_seconds=lag_seconds_of(lags),
+        remaining_seconds=remaining_seconds,
+        is_current=is_current,
     )
+
+
+def lag_seconds_of(lags: Sequence[TopicLag]) -> float:
+    """Return the largest lag of some topics."""
+    return round(max((each.lag_seconds for each in lags), default=0.0), 3)
 
 
 def _is_stalled(progress: PartitionProgress) -> bool:
@@ -148,10 +187,11 @@ class Monitor:
         reported = {TopicPartition(each.topic, each.partition): each for each in progress}
         if result.source is None or not result.source.is_automq:
             own_starts = {}  # Kafka's start can fall for a while after an election
+        answers = _Answers(reported, starts, ends, own_starts)
         slicer = TimeSlicer(priority=Priority.URGENT)
         for each in topics:
             if each.row.state not in (TopicState.PROMOTED, TopicState.DEMOTING):
-                result.lags[each.name] = self._lag(each, reported, starts, ends, own_starts, earlier)
+                result.lags[each.name] = self._lag(each, answers, earlier)
                 await slicer.spend(len(each.topic.partitions) * _PARTITION_COST)
         names = {each.name for each in links.all_links(context.metadata.state)}
         self._last = {name: each for name, each in self._last.items() if name in names} | {link.name: result}
@@ -199,51 +239,67 @@ class Monitor:
                 when = "when the link is resumed" if link.is_paused else "in a few seconds"
                 result.unlinked.append(problem(name, "Pending", f"it will be linked {when}"))
 
-    def _lag(
-        self,
-        linked: Linked,
-        reported: Mapping[TopicPartition, PartitionProgress],
-        starts: Mapping[TopicPartition, Listed],
-        ends: Mapping[TopicPartition, Listed],
-        own_starts: Mapping[TopicPartition, int],
-        earlier: Measurement | None,
-    ) -> TopicLag:
-        copied = lag = lacking = source_end = open_transactions = 0
-        lag_seconds = rate = 0.0
-        leader_error = stall = forwarding_error = ""
-        is_reported, is_unchecked = True, False
+    def _lag(self, linked: Linked, answers: _Answers, earlier: Measurement | None) -> TopicLag:
+        state = self._context.metadata.state
+        if linked.topic.topic_id in state.stored_topics:
+            known = links.last_known(state, linked.row.link, linked.topic.topic_id)
+        else:  # dropped meanwhile
+            known = LastKnown(reached_ms=linked.row.since_ms)
+        reports = [answers.leaders.get(key) or self._from_metadata(linked, key) for key in linked.partitions]
+        offsets = [self._offsets(linked, each, answers, known) for each in reports]
+        ends = tuple(each.end for each in offsets)
+        is_current = all(each.is_current for each in offsets)
+        lacking = sum(each.lacking for each in offsets)
         before = None if earlier is None else earlier.lags.get(linked.name)
-        for partition in linked.partitions:
-            progress = reported.get(partition)
-            if progress is None:
-                progress, is_reported = self._from_metadata(linked, partition), False
-            start, end = starts.get(partition, _NO_OFFSET).offset, ends.get(partition, _NO_OFFSET).offset
-            if start != UNKNOWN and start < own_starts.get(partition, 0):
-                lacking += own_starts[partition] - start
-                start = own_starts[partition]
-            start = max(0, progress.source_start if start == UNKNOWN else start)
-            end = max(0, progress.source_end if end == UNKNOWN else end)
-            behind = max(0, end - max(progress.copied_end, start))
-            copied += max(0, progress.copied_end - start)
-            lag += behind
-            source_end += end
-            rate += progress.offsets_per_second
-            open_transactions += progress.open_transactions
-            if behind or ends.get(partition, _NO_OFFSET).error:
-                lag_seconds = max(lag_seconds, progress.lag_seconds)
-            if progress.error and not leader_error:
-                leader_error = f"partition {partition.partition}: {progress.error}"
-            # A partition that moves has no leader for a moment, so one missing report after a present one is no stall.
-            is_moving = partition not in reported and before is not None and before.is_reported
-            if not stall and not is_moving and _is_stalled(progress):
-                stall = f"partition {partition.partition} is not being copied: {progress.error}"
-            if progress.forwarding_error and not forwarding_error:
-                forwarding_error = f"writes to partition {partition.partition} fail: {progress.forwarding_error}"
-            is_unchecked |= progress.is_unchecked
+        gain_per_second = sum(each.offsets_per_second for each in reports)
         if earlier is not None and before is not None and (age_s := self._age_s(earlier)) > 0:
-            rate -= max(0, source_end - before.source_end) / age_s
-        totals = copied, lag, lag_seconds, source_end, rate, open_transactions
-        return TopicLag(*totals, leader_error, is_reported, stall, forwarding_error, is_unchecked, lacking)
+            gain_per_second -= max(0, sum(ends) - sum(before.ends)) / age_s
+        # A partition that moves has no leader for a moment, so one missing report after a present one is no stall.
+        may_be_moving = before is not None and before.is_reported
+        settled = [each for each in reports if (each.topic, each.partition) in answers.leaders or not may_be_moving]
+        stalls = (f"partition {it.partition} is not being copied: {it.error}" for it in settled if _is_stalled(it))
+        errors = (f"partition {each.partition}: {each.error}" for each in reports if each.error)
+        refusing = (each for each in reports if each.forwarding_error)
+        refusals = (f"writes to partition {each.partition} fail: {each.forwarding_error}" for each in refusing)
+        return TopicLag(
+            topic_id=linked.topic.topic_id,
+            starts=tuple(each.start for each in offsets),
+            ends=ends,
+            is_current=is_current,
+            copied=sum(each.copied for each in offsets),
+            lag=sum(each.lag for each in offsets),
+            lacking=lacking if is_current else max(lacking, known.lacking),
+            lag_seconds=max(each.lag_seconds for each in offsets),
+            gain_per_second=gain_per_second,
+            open_transactions=sum(each.open_transactions for each in reports),
+            leader_error=next(errors, ""),
+            is_reported=all(key in answers.leaders for key in linked.partitions),
+            stall=next(stalls, ""),
+            forwarding_error=next(refusals, ""),
+            is_unchecked=any(each.is_unchecked for each in reports),
+        )
+
+    def _offsets(self, linked: Linked, progress: PartitionProgress, answers: _Answers, known: LastKnown) -> _Offsets:
+        """Compare a partition with the source's answer, or else with what its leader or the metadata last knew."""
+        key = TopicPartition(progress.topic, progress.partition)
+        start = answers.starts.get(key, _NO_OFFSET).offset
+        end = answers.ends.get(key, _NO_OFFSET).offset
+        has_leader_heard = progress.source_end != UNKNOWN
+        is_current = end != UNKNOWN or (has_leader_heard and not progress.lag_seconds)
+        lacking = 0 if start == UNKNOWN else max(0, answers.own_starts.get(key, 0) - start)
+        if start == UNKNOWN:
+            stream_id = linked.topic.partitions[key.partition].stream_id
+            own_start = hidden.visible_start(self._context.metadata.state, stream_id)
+            start = max(progress.source_start, known.start(key.partition), own_start)
+        if end == UNKNOWN:
+            end = max(progress.source_end, known.end(key.partition))
+        lag = max(0, end - max(progress.copied_end, start))
+        lag_seconds = progress.lag_seconds if lag or not is_current else 0.0
+        # A new leader counts from its own start. The stored time is up to a minute too early for a topic that keeps up.
+        if not has_leader_heard and (not is_current or (lag and known.ends)):
+            lag_seconds = max(lag_seconds, (self._context.clock.now_ms() - known.reached_ms) / 1000)
+        copied = max(0, progress.copied_end - start - lacking)
+        return _Offsets(start, end, is_current, copied, lag, lacking, lag_seconds)
 
     def _from_metadata(self, linked: Linked, partition: TopicPartition) -> PartitionProgress:
         """Return what the metadata knows about a partition whose leader did not report: the end that is uploaded."""

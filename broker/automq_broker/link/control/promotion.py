@@ -326,19 +326,26 @@ def _losses(linked: Linked, measured: Measurement) -> list[api.LinkProblem]:
     lag = measured.lags.get(linked.name)
     if lag is None:
         return []
-    if measured.source_problem is None and linked.row.state is not TopicState.FAILED:
-        message = f"loses {lag.lag + lag.lacking} offsets, and whatever the source accepts from now on"
+    count = lag.lag + lag.lacking
+    late = f"whatever the source accepted in the last {lag.lag_seconds:.0f} s"
+    if lag.is_current and measured.source_problem is None:
+        message = f"loses {count} offsets, and whatever the source accepts from now on"
+    elif count:
+        message = f"loses at least {count} offsets, including {late}"
+    elif _has_caught_up(linked):
+        message = f"loses an unknown number of offsets: {late}"
     else:
-        message = (
-            f"loses {lag.lag} known offsets, and whatever the source accepted in the last {lag.lag_seconds:.0f} s"
-            if lag.is_reported
-            else "loses whatever the source accepted since copying stopped"
-        )
+        message = "loses an unknown number of offsets: the copy is not known to have reached the source's end"
     losses = [problem(linked.name, "RecordsLost", message)]
     if lag.open_transactions:
         message = f"aborts {lag.open_transactions} open transactions, which other partitions may have committed"
         losses.append(problem(linked.name, "TransactionsAborted", message))
     return losses
+
+
+def _has_caught_up(linked: Linked) -> bool:
+    times = linked.row.caught_up_ms
+    return len(times) == len(linked.topic.partitions) and all(times)
 
 
 async def demote(context: Context, request: api.ReverseRequest) -> api.LinkActed:

@@ -75,10 +75,12 @@ class LinkControl:
         for state in api.GROUP_STATES:
             yield Sample(metrics.LINK_GROUPS, summary.group_states.get(state, 0), (link.name, state))
         yield Sample(metrics.LINK_SOURCE_REACHABLE, int(measured.source_problem is None), label)
-        yield Sample(metrics.LINK_STRAY_OFFSETS, summary.stray_offsets, label)
+        if measured.source_problem is None or summary.stray_offsets:
+            yield Sample(metrics.LINK_STRAY_OFFSETS, summary.stray_offsets, label)
         yield Sample(metrics.LINK_RETENTION_USED, self._retention_used(topics, measured), label)
+        if summary.lag_seconds is not None:
+            yield Sample(metrics.LINK_LAG, summary.lag_seconds, label)
         if summary.progress is not None:
-            yield Sample(metrics.LINK_LAG, summary.progress.lag_seconds, label)
             yield Sample(metrics.LINK_LAG_OFFSETS, summary.progress.lag_offsets, label)
 
     def _retention_used(self, topics: Sequence[Linked], measured: Measurement) -> float:

@@ -12,7 +12,7 @@ from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.steps import mapped
 from automq_broker.link.control import health
 from automq_broker.link.control.context import Context, Linked, problem
-from automq_broker.link.control.monitor import Measurement, Monitor, progress_of
+from automq_broker.link.control.monitor import Measurement, Monitor, TopicLag, lag_seconds_of, progress_of
 from automq_broker.link.control.topic_sync import dropped_configs
 from automq_broker.link.rules.groups import GroupStatus
 from automq_broker.metadata import links
@@ -56,13 +56,11 @@ class LinkViews:
         """Return a link's settings and totals, without measuring."""
         measured = self._monitor.last(link)
         problems = [problem(t.name, t.row.reason, _detail(t)) for t in topics if t.row.state is TopicState.FAILED]
-        progress = None
+        lags = None
         if measured is not None:
             names = {each.name for each in topics}
             problems += [each for each in measured.unlinked if each.subject not in names]
-            copied = [each.name for each in topics if each.row.state in _COPIED]
-            if all(name in measured.lags for name in copied):
-                progress = progress_of([measured.lags[name] for name in copied])
+            lags = _copied_lags(topics, measured)
         moved = links.moved_groups(self._context.metadata.state, link.name)
         arrived = moved.keys() - links.local_groups(self._context.metadata.state, link.name).keys()
         known = {each.name for each in measured.groups.groups} if measured else set()
@@ -84,7 +82,8 @@ class LinkViews:
             measured_ms=None if measured is None else measured.at_ms,
             topic_states=Counter(_shown_state(link, each) for each in topics),
             group_states=+Counter({api.FOLLOWED: len(known - moved.keys()), api.MOVED: len(arrived)}),
-            progress=progress,
+            progress=None if lags is None else progress_of(lags),
+            lag_seconds=None if lags is None else lag_seconds_of(lags),
             stray_offsets=0 if measured is None else sum(measured.strays.values()),
             missed_offsets=sum(health.missed_offsets(self._context, link, each) for each in topics),
             problems=tuple(problems[:_PROBLEMS_MAX]),
@@ -105,6 +104,7 @@ class LinkViews:
             reason=reason,
             message=message,
             progress=None if lag is None else progress_of([lag]),
+            lag_seconds=None if lag is None else lag_seconds_of([lag]),
             stray_offsets=0 if measured is None else measured.strays.get(linked.name, 0),
             missed_offsets=health.missed_offsets(self._context, link, linked),
             dropped_configs=dropped_configs(self._context, link.name, linked.name),
@@ -126,6 +126,17 @@ class LinkViews:
             )
             for name in shown
         ]
+
+
+def _copied_lags(topics: Sequence[Linked], measured: Measurement) -> list[TopicLag] | None:
+    """Return the lags of the topics that are being copied, or None if their total would not describe the link."""
+    copied = [each.name for each in topics if each.row.state in _COPIED]
+    if not all(name in measured.lags for name in copied):
+        return None
+    has_failed = any(each.row.state is TopicState.FAILED for each in topics)
+    if not copied and (has_failed or measured.source_problem is not None):
+        return None
+    return [measured.lags[name] for name in copied]
 
 
 def _detail(linked: Linked) -> str:

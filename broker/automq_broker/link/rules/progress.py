@@ -38,6 +38,8 @@ class PartitionProgress:
     """Whether a compacted partition may have missed a tombstone. Its leader seals only after it has checked that."""
 
     @property
-    def lag_offsets(self) -> int:
-        """The offsets that remain to be copied, or 0 if that is not known."""
+    def lag_offsets(self) -> int | None:
+        """The offsets that remain to be copied, or None if the source has not reported its end."""
+        if self.source_end == UNKNOWN:
+            return None
         return max(0, self.source_end - max(self.copied_end, self.source_start))

@@ -46,6 +46,7 @@ _DELETED_WITH_LINK: Final = (
     keyspaces.LINK_ADOPTIONS,
     keyspaces.LINK_DEMOTIONS,
     keyspaces.LINK_GAPS,
+    keyspaces.LINK_LAST_KNOWN,
 )
 
 

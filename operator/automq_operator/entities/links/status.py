@@ -55,6 +55,8 @@ def _figures(link: links.Link) -> dict[str, Any]:
             LinkProblemStatus(topic=each.subject, reason=each.reason, message=each.message) for each in failures(link)
         ],
     }
+    if link.lag_seconds is not None:
+        found["lag_seconds"] = round(link.lag_seconds, 1)
     if (progress := link.progress) is not None:
         total = progress.copied_offsets + progress.lag_offsets
         found |= {

@@ -164,7 +164,7 @@ def test_another_cluster_at_the_address_stops_the_link_and_fails_no_topic():
         await asyncio.sleep(30)
         link = (await world.status()).link
         assert (link.source_problem.reason, link.topic_states) == ("SourceIsOtherCluster", {"following": 1})
-        assert link.progress.lag_seconds >= 29
+        assert (link.progress, link.lag_seconds >= 29) == (None, True)
         assert world.gauges()["automq_link_source_reachable",] == 0
         world.sources.clusters["moved:9092"] = world.source
         assert await world.apply(bootstrap="moved:9092") is None

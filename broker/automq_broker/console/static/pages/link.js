@@ -6,7 +6,7 @@ import { link } from "../lib/route.js";
 import { html } from "../lib/ui.js";
 import { Card, Heading, Loaded, Stats } from "../parts/blocks.js";
 import { number, Table, text } from "../parts/table.js";
-import { byState, copiedShare, failures, linkBadge, PROGRESS_COLUMNS, stateBadge } from "./links.js";
+import { bounded, byState, copiedShare, failures, lagSeconds, linkBadge, PROGRESS_COLUMNS, stateBadge } from "./links.js";
 import { topicLink } from "./topics.js";
 
 const PROBLEM_COLUMNS = [
@@ -80,9 +80,12 @@ const findings = (title, rows, aside) =>
 function body({ link: found, topics, groups }) {
   const { progress, source_problem: source, stray_offsets: stray } = found;
   const problems = failures(found);
+  const copied = bounded(progress, "At most", percent(copiedShare(progress)));
+  const unknown = source && "Unknown without the source";
+  const lag = progress ? bounded(progress, "At least", plural(progress.lag_offsets, "offset")) : unknown;
   const items = [
-    ["Copied", percent(copiedShare(progress)), progress && plural(progress.copied_offsets, "offset")],
-    ["Lag", duration(progress?.lag_seconds), progress && plural(progress.lag_offsets, "offset")],
+    ["Copied", copied, progress ? plural(progress.copied_offsets, "offset") : unknown],
+    ["Lag", duration(lagSeconds(found)), lag],
     ["Time left", duration(progress?.remaining_seconds), "Estimated from the recent rate"],
     ["Groups moved", count(found.group_states.moved ?? 0), byState(found.group_states)],
   ];

@@ -44,14 +44,24 @@ export function linkBadge(found) {
   return topic_states.paused ? badge("warn", "Topics paused") : badge("good", "Copying");
 }
 
+/** Marks a figure that rests on the source's last known ends. */
+export const bounded = (progress, words, figure) => (progress?.is_current === false ? `${words} ${figure}` : figure);
+
+export const lagSeconds = (row) => row.progress?.lag_seconds ?? row.lag_seconds ?? undefined;
+
 export const PROGRESS_COLUMNS = [
   number(
     "Copied",
     (row) => copiedShare(row.progress),
-    (share) => html`${percent(share)}${share !== undefined && html`<${Bar} share=${share} />`}`,
+    (share, { progress }) =>
+      html`${bounded(progress, "at most", percent(share))}${share !== undefined && html`<${Bar} share=${share} />`}`,
   ),
-  number("Lag (offsets)", (row) => row.progress?.lag_offsets),
-  number("Lag (time)", (row) => row.progress?.lag_seconds, duration),
+  number(
+    "Lag (offsets)",
+    (row) => row.progress?.lag_offsets,
+    (lag, { progress }) => bounded(progress, "at least", count(lag)),
+  ),
+  number("Lag (time)", lagSeconds, duration),
   number("Time left", (row) => row.progress?.remaining_seconds, duration),
 ];
 
