@@ -1,7 +1,11 @@
 """Links between two brokers, by `automq link` as users type it: a migration, and disaster recovery in both directions."""
 
+import asyncio
+from contextlib import closing
+
 import pytest
 from automq_broker import cli
+from automq_broker.adapters.source import KafkaSources
 from clients.confluent import create_topic, read_partition
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -29,6 +33,22 @@ class Site:
         output = "".join(self._capsys.readouterr())
         assert code in (None, ended), output
         return output
+
+    def topic(self, *words):
+        """Run `automq topic`, and return its exit status."""
+        return cli.run(["topic", *words, "--bootstrap-server", self.broker.bootstrap])
+
+    def as_source(self, ask):
+        """Return what a link's client learns from this broker."""
+
+        async def main():
+            with closing(KafkaSources(None).open(self.broker.bootstrap)) as client:
+                return await ask(client)
+
+        return asyncio.run(main())
+
+    def undeletable_starts(self):
+        return self.as_source(lambda client: client.undeletable_starts({"orders"}))
 
     def take_over_from(self, other):
         source = ("--source-admin", other.url, "--source-data", other.data)
@@ -186,3 +206,18 @@ def test_two_clusters_swap_roles_fail_over_and_swap_back(sites):
     assert west.read(as_group=True) == [b"7"]
     east.waits_for([*survivors, b"7"])
     assert "Equal at both sides" in east.link("verify", "dr")
+
+    # The promotion has taken over the failover's gap. Many topics are asked for in one request.
+    gaps = east.as_source(lambda client: client.offset_gaps({"orders", "unknown"}))
+    assert list(gaps) == [("orders", 0)]
+    assert west.as_source(lambda client: client.offset_gaps({"orders", *"abcdefghij"})) == gaps
+
+    # Only the primary can undelete, and the standby follows.
+    assert west.topic("delete-records", "orders", "--all", "--yes") == 0
+    for site in (west, east):
+        wait_until(
+            lambda site=site: site.undeletable_starts() == {("orders", 0): 0}, 30, "they are hidden", every_s=0.2
+        )
+    assert (east.topic("undelete", "orders"), west.topic("undelete", "orders")) == (1, 0)
+    wait_until(lambda: not east.undeletable_starts(), 30, "they are visible", every_s=0.2)
+    east.waits_for([*survivors, b"7"])

@@ -1,7 +1,8 @@
-"""Offset gaps: the offsets that a partition skips after a lost WAL or a restore. `metadata.offset_gaps` has the rules.
+"""Offset gaps: the offsets that a partition skips after a loss of records. `metadata.offset_gaps` has the rules.
 
 DescribeConfigs serves the topic resource `gaps:skipped:NAME`, alone in a request, to clients that may describe the topic.
 It has an entry for each partition with gaps, whose name is the partition's number and whose value is `encode` of them.
+Without NAME, it has those of all topics that the client may describe, under the names `TOPIC:PARTITION`.
 """
 
 from typing import Final
@@ -16,6 +17,17 @@ UNCOMMITTED_OFFSETS_MAX: Final = 100_000_000
 
 GAP_OFFSETS: Final = 1 << 27
 """The size of the gap after a lost WAL, and the least size of any gap. SAFETY: it exceeds UNCOMMITTED_OFFSETS_MAX."""
+
+OFFSETS_PER_S: Final = 1_000_000
+"""The assumed limit for the average rate of one partition since its end was last known."""
+
+OFFSETS_MAX: Final = 10**12
+"""The assumed limit for its records since then. COST: a leader covers this many with 466 batches in one step."""
+
+
+def gap_size(age_ms: int) -> int:
+    """Return the least number of offsets to skip beyond an end that a lost log had this long ago."""
+    return GAP_OFFSETS + min(max(0, age_ms) * OFFSETS_PER_S // 1000, OFFSETS_MAX)
 
 
 def encode(gaps: Gaps) -> str:

@@ -3,7 +3,7 @@
 1. A leader assigns at most UNCOMMITTED_OFFSETS_MAX offsets beyond `known_end` (`engine.produce.offset_limit`). That holds
    for a broker that is cut off too, so the metadata always bound the offsets that clients can have seen.
 2. The commit that gives up a WAL stores a gap for each of its streams, from the committed end to beyond that bound. A
-   restore, a rescue and an import store gaps too. A link's failover does not.
+   restore, a rescue and an import store gaps too, and so does a link's failover (`control.link_gaps`).
 3. The log still ends where the gap begins. So an idle partition shows no lag, and does not end in an empty batch, which
    some clients cannot pass. A fetch at an offset in the gap waits as at the log's end.
 4. Before the first batch that it accepts, the leader covers the gap with empty batches of its own leader epoch. So clients

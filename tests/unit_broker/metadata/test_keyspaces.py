@@ -205,6 +205,7 @@ STORED = {
         {UUID(int=1): LastKnown(reached_ms=7, starts=(0, 2), ends=(5, 9), lacking=1)},
         {"00000000-0000-0000-0000-000000000001": '{"ends":[5,9],"lacking":1,"reached_ms":7,"starts":[0,2]}'},
     ),
+    "link-source-gaps:old": (keyspaces.LINK_SOURCE_GAPS.of("old"), {3: ((5, 9),)}, {"3": "5-9"}),
     "link-failing-steps:old": (keyspaces.LINK_FAILING_STEPS.of("old"), {"Reason": "x"}, {"Reason": "x"}),
     "link-groups-in-gaps:old": (keyspaces.LINK_GROUPS_IN_GAPS.of("old"), {"g": "x"}, {"g": "x"}),
     "link-late-commits:old": (keyspaces.LINK_LATE_COMMITS.of("old"), {"g": "x"}, {"g": "x"}),

@@ -62,7 +62,8 @@ from automq_broker.wire.primitives import Buffer
 T = TypeVar("T")
 
 _ITEMS_PER_REQUEST: Final = 500
-_SPECIAL_REQUESTS_AT_ONCE: Final = 32
+_SPECIAL_REQUESTS_AT_ONCE: Final = 8
+"""Each takes one of the connections that fetches need too."""
 _NO_RESOURCE: Final = (ErrorCode.INVALID_TOPIC_EXCEPTION, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 _ANY: Final = 1
 """The value of an enum in an ACL filter that matches everything."""
@@ -207,6 +208,15 @@ class KafkaSource:
         return {each.topic for each in described if each.compacted_from_ms is not None}
 
     async def offset_gaps(self, topics: Collection[str]) -> dict[TopicPartition, offset_gaps.Gaps]:
+        if len(topics) > _SPECIAL_REQUESTS_AT_ONCE:
+            error, values = (await self.topic_configs([offset_gaps.PREFIX]))[offset_gaps.PREFIX]
+            if not error:  # release 0.5.0 answers only for single topics
+                rows = ((*key.rpartition(":"), each.value or "") for key, each in values.items())
+                return {
+                    TopicPartition(name, int(i)): offset_gaps.decode(text)
+                    for name, _, i, text in rows
+                    if name in topics
+                }
         found = await self._special_entries_of(offset_gaps.PREFIX, list(topics))
         return {
             TopicPartition(name, int(index)): offset_gaps.decode(text)

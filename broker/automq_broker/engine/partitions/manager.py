@@ -287,6 +287,10 @@ class OpenPartitions:
         for partition in partitions:
             if row is not None:
                 partition.log.cut_offset = max(0, row.cut_offset(partition.index)) if is_promoted else 0
+            if link or partition.log.link:  # a change of the link's state may change the gap
+                partition.log.gap = offset_gaps.last(state, partition.stream_id)
+                if partition.log.end_offset < partition.log.gap.stop:
+                    partition.log.offset_limit = partition.log.end_offset
             partition.log.set_link(link, local_ids_from)
 
     def reloaded(self, _: object) -> None:

@@ -9,13 +9,14 @@ from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.contract.offset_gaps import PREFIX as SKIPPED_PREFIX
 from automq_broker.contract.offset_gaps import distance, encode
 from automq_broker.contract.tables import GAPS_PREFIX
-from automq_broker.handlers.authorization import Operation, check_topic
+from automq_broker.handlers.authorization import Operation, check_topic, topic_named
 from automq_broker.handlers.configs.trash_resource import read_only_row
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import StreamId
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata import offset_gaps
+from automq_broker.metadata.keyspaces import OFFSET_GAPS
 from automq_broker.metadata.state_tables import StateTables
 from automq_broker.wire.codes import ErrorCode
 
@@ -29,6 +30,9 @@ async def entries(resource_name: str, context: RequestContext) -> list[ConfigRow
     """
     is_skipped = resource_name.startswith(SKIPPED_PREFIX)
     name = resource_name.removeprefix(SKIPPED_PREFIX if is_skipped else GAPS_PREFIX)
+    if is_skipped and not name:
+        await context.services.catch_up()
+        return await run_sliced(_skipped_in_all_topics(context))
     check_topic(Operation.DESCRIBE if is_skipped else Operation.DESCRIBE_CONFIGS, name, context)
     if not is_skipped:
         await context.services.catch_up()
@@ -44,6 +48,18 @@ def _skipped(state: StateTables, stream_ids: list[StreamId]) -> Steps[list[Confi
     for index, stream_id in enumerate(stream_ids):
         if gaps := offset_gaps.of_stream(state, stream_id):
             rows.append(read_only_row(str(index), encode(gaps)))
+        yield _PARTITION_COST
+    return rows
+
+
+def _skipped_in_all_topics(context: RequestContext) -> Steps[list[ConfigRow]]:
+    rows = []
+    state = context.services.metadata.state
+    for stream_id, gaps in OFFSET_GAPS.read(state).items():
+        stream = state.streams.get(stream_id)
+        topic = None if stream is None else state.live_topic(stream.topic_id)
+        if stream and topic and context.would_allow(Operation.DESCRIBE, topic_named(topic.name)):
+            rows.append(read_only_row(f"{topic.name}:{stream.partition}", encode(gaps)))
         yield _PARTITION_COST
     return rows
 

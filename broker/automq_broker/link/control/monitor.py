@@ -199,7 +199,7 @@ class Monitor:
 
     def _own_starts(self, link: Link, topics: Sequence[Linked]) -> Steps[dict[TopicPartition, int]]:
         """Return the start offsets of the copies that must begin where their source does."""
-        found = {}
+        found: dict[TopicPartition, int] = {}
         for each in topics:
             is_whole = link.from_ms == EARLIEST or links.is_compacted(each.topic.configs.get("cleanup.policy"))
             for key, row in zip(each.partitions, each.topic.partitions, strict=True) if is_whole else ():

@@ -8,8 +8,9 @@ from typing import Final
 from uuid import UUID
 
 from automq_broker.contract.admin import links as api
+from automq_broker.contract.offset_gaps import GAP_OFFSETS, Gaps
 from automq_broker.contract.terminal import shell_command
-from automq_broker.link.control import definitions, fence, guarantees, health, readers
+from automq_broker.link.control import definitions, fence, guarantees, health, last_known, readers
 from automq_broker.link.control.context import Context, Linked, all_groups, error_name, listed, problem, source_problem
 from automq_broker.link.control.discovery import mismatch
 from automq_broker.link.control.monitor import Measurement, Monitor
@@ -25,7 +26,7 @@ from automq_broker.link.source import (
     SourceUnsupported,
     lacks,
 )
-from automq_broker.metadata import keyspaces, links
+from automq_broker.metadata import features, keyspaces, links
 from automq_broker.metadata.commands import CATCH_UP
 from automq_broker.metadata.links import EARLIEST, Link, NewLinkedTopic, TopicState
 from automq_broker.security.acls import AclIndex, Kind, Operation, Resource
@@ -109,8 +110,23 @@ async def _check(
     if not request.dry_run and not plan.problems:
         refused = (await sync_configs(context, link, [each.name for each in batch])).refused
         plan.problems += (problem(name, "PolicyViolation", why) for name, why in refused.items())
+        if measured.source is not None and measured.source.is_automq:
+            await _store_source_gaps(context, source, link, batch)
     plan.problems += guarantees.missing(context, link, batch, is_failover=False)
     plan.warnings += guarantees.hold_warnings(context, batch)
+
+
+async def _store_source_gaps(context: Context, source: Source, link: Link, batch: Sequence[Linked]) -> None:
+    """Store the offsets that the source skips, which the topics take over when they are promoted."""
+    found = await source.offset_gaps({each.name for each in batch})
+    topics = {each.name: each.topic for each in batch}
+    gaps: dict[int, Gaps] = {
+        topics[name].partitions[index].stream_id: skipped
+        for (name, index), skipped in found.items()
+        if index < len(topics[name].partitions)
+    }
+    if gaps:
+        await context.metadata.submit(keyspaces.LINK_SOURCE_GAPS.of(link.name).command(gaps))
 
 
 def _copy_problem(linked: Linked, measured: Measurement) -> api.LinkProblem | None:
@@ -310,8 +326,11 @@ async def fail_over(context: Context, monitor: Monitor, request: api.FailoverReq
     if batch and (link.groups or measured.groups.groups):
         message = "releases their groups at the offsets that were last copied, so consumers can read some records again"
         warnings.append(problem("", "GroupsReleased", message))
+    if batch:
+        warnings.append(_offsets_warning(context))
     is_done = request.accept_loss and not problems
     if is_done:
+        await last_known.store(context, link, measured, {each.name for each in batch})
         now_ms = context.clock.now_ms()
         await context.change(
             each.changed(state=TopicState.FAILING_OVER, since_ms=now_ms, reason="", detail="") for each in batch
@@ -320,6 +339,17 @@ async def fail_over(context: Context, monitor: Monitor, request: api.FailoverReq
             await definitions.store(context, replace(context.link(link.name), is_failed_over=True))
         note("failover started", link, names)
     return api.LinkActed(is_done=is_done, topics=names, problems=tuple(problems), warnings=tuple(warnings))
+
+
+def _offsets_warning(context: Context) -> api.LinkProblem:
+    if features.has_safe_level(context.metadata.state):
+        message = f"makes new records skip at least {GAP_OFFSETS} offsets, so that consumers miss none of them"
+        return problem("", "OffsetsSkipped", message)
+    message = (
+        "gives new records the offsets of lost ones, so consumers that store their own offsets can skip them. "
+        "`automq cluster finish-upgrade` prevents that, if you run it before the failover"
+    )
+    return problem("", "OffsetsReused", message)
 
 
 def _losses(linked: Linked, measured: Measurement) -> list[api.LinkProblem]:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from automq_broker.contract.offset_gaps import Gaps, may_have_gap
 from automq_broker.engine.engine import Engine
 from automq_broker.kernel.errors import Retry
 from automq_broker.link.replication.copier import Copier
@@ -194,7 +195,7 @@ class LinkFetcher:
         for follower, generation in due:
             follower.is_source_automq = metadata.is_automq
             if follower.generation == generation and self._has_leader(follower, topics[follower.key.topic]):
-                if follower.has_range_error or not follower.has_begun:
+                if follower.has_range_error or not follower.has_begun or _needs_gap_check(follower):
                     unplaced.append((follower, generation))
                 else:
                     self._continue(follower, topics[follower.key.topic], follower.gap_end)
@@ -209,6 +210,7 @@ class LinkFetcher:
         starts = await source.list_offsets(keys, Position.START)
         ends = await source.list_offsets(keys, Position.LOG_END)
         firsts = starts | await self._offsets_from(source, [each for each, _ in unplaced if not each.has_begun])
+        gaps = await _gaps_after_copies(source, [each for each, _ in unplaced], ends)
         overtaken = []
         for follower, generation in unplaced:
             start, end, first = starts[follower.key], ends[follower.key], firsts[follower.key]
@@ -223,6 +225,9 @@ class LinkFetcher:
             elif end.offset < follower.next_offset:
                 text = f"the source's log ends at offset {end.offset}, but the copy has records up to offset"
                 self._fail(follower, CopyFailed(Reason.DIVERGED, f"{text} {follower.next_offset}"))
+            elif (gap := _gap_with_records(follower, gaps.get(follower.key, ()))) is not None:
+                text = f"the copy has records from offset {gap.start} on, which the source has lost and skipped"
+                self._fail(follower, CopyFailed(Reason.DIVERGED, text))
             elif start.offset <= max(follower.next_offset, follower.position):
                 self._continue(follower, topic, start.offset)
             elif self._has_own_records(follower):
@@ -233,7 +238,16 @@ class LinkFetcher:
             else:
                 overtaken.append((follower, generation))
         if overtaken:
-            await store_gaps(self._engine, self.link, {each: starts[each.key].offset for each, _ in overtaken})
+            await self._skip_deleted(overtaken, starts, topics)
+
+    async def _skip_deleted(
+        self,
+        overtaken: Sequence[tuple[Follower, int]],
+        starts: Mapping[TopicPartition, Listed],
+        topics: Mapping[str, SourceTopic],
+    ) -> None:
+        """Continue at the source's starts, which have passed these copies' ends."""
+        await store_gaps(self._engine, self.link, {each: starts[each.key].offset for each, _ in overtaken})
         for follower, generation in overtaken:
             if follower.generation == generation and follower.gap_end < starts[follower.key].offset:
                 self.retry(follower, "the partition has another leader")
@@ -460,6 +474,32 @@ class LinkFetcher:
         if is_limited and (rate := self._rate()):
             self._lanes.charge(len(fetched.records) / rate, began, is_live=False)
         return None if fetched.error else fetched
+
+
+def _needs_gap_check(follower: Follower) -> bool:
+    """Whether a fetch cannot show that the source has skipped the copy's last batch, because compaction looks the same."""
+    return follower.is_source_automq and follower.last is not None and follower.partition.log.is_compacted
+
+
+async def _gaps_after_copies(
+    source: Source, followers: Sequence[Follower], ends: Mapping[TopicPartition, Listed]
+) -> dict[TopicPartition, Gaps]:
+    """Return the source's skipped offsets. COST: it is asked only about topics whose logs end far beyond their copies."""
+    topics = {
+        each.key.topic
+        for each in followers
+        if each.is_source_automq
+        and each.last is not None
+        and may_have_gap(each.last.last_offset, ends[each.key].offset)
+    }
+    return await source.offset_gaps(topics) if topics else {}
+
+
+def _gap_with_records(follower: Follower, gaps: Gaps) -> range | None:
+    """Return the source's gap in which the copy's last batch ends, if there is one."""
+    if follower.last is None:
+        return None
+    return next((range(*each) for each in gaps if follower.last.last_offset in range(*each)), None)
 
 
 def _fetch_from(follower: Follower, offset: int, max_bytes: int) -> FetchFrom:

@@ -10,7 +10,7 @@ from automq_broker.kernel.errors import ClientFault, NotMine, Refused
 from automq_broker.kernel.regex import compiled
 from automq_broker.metadata import default_replicas, features, json_rows, keyspaces, links, replay
 from automq_broker.metadata.commands import CreateTopic
-from automq_broker.metadata.control import nodes, topics
+from automq_broker.metadata.control import link_gaps, nodes, topics
 from automq_broker.metadata.decision import Decision
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS, TRANSACTIONS_TOPIC
 from automq_broker.metadata.links import (
@@ -47,6 +47,7 @@ _DELETED_WITH_LINK: Final = (
     keyspaces.LINK_DEMOTIONS,
     keyspaces.LINK_GAPS,
     keyspaces.LINK_LAST_KNOWN,
+    keyspaces.LINK_SOURCE_GAPS,
 )
 
 
@@ -150,7 +151,8 @@ def _marked(state: StateTables, command: LinkTopics, new: NewLinkedTopic) -> tup
 
 def change(state: StateTables, command: ChangeLinkedTopics) -> Decision[None]:
     """Replace the rows of topics that are at the expected state and attempt."""
-    return Decision(tuple(record for each in command.changes for record in _change_one(state, each)), None)
+    rows = [record for each in command.changes for record in _change_one(state, each)]
+    return Decision((*rows, *link_gaps.after_changes(state, command.changes)), None)
 
 
 def _change_one(state: StateTables, wanted: TopicChange) -> tuple[Record, ...]:

@@ -6,26 +6,14 @@ beyond an earlier one. If the source still has its metadata, they give a bound t
 
 from contextlib import suppress
 from random import Random
-from typing import Final
 
-from automq_broker.contract.offset_gaps import GAP_OFFSETS
+from automq_broker.contract.offset_gaps import GAP_OFFSETS, gap_size
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.metadata import offset_gaps
 from automq_broker.metadata.keyspaces import RestoreOrigin
 from automq_broker.metadata.state import State
 from automq_broker.offline.bucket import DeadlineBucket
 from automq_broker.offline.metadata import read_cluster
-
-OFFSETS_PER_S: Final = 1_000_000
-"""The assumed limit for the average rate of one partition since the point."""
-
-OFFSETS_MAX: Final = 10**12
-"""The assumed limit for its records since the point. COST: a leader covers this many with 466 batches in one step."""
-
-
-def gap_size(age_ms: int) -> int:
-    """Return the least number of offsets that each partition of a point with this age skips."""
-    return GAP_OFFSETS + min(max(0, age_ms) * OFFSETS_PER_S // 1000, OFFSETS_MAX)
 
 
 async def add_gaps(state: State, source: DeadlineBucket, origin: RestoreOrigin, rng: Random) -> None:

@@ -9,6 +9,7 @@ from random import Random
 
 from automq_broker.bucket_client.checksum_retry import read_intact
 from automq_broker.contract.durability import Durability
+from automq_broker.contract.offset_gaps import gap_size
 from automq_broker.controller.config import ControllerConfig
 from automq_broker.controller.log.head_store import HeadConflict, HeadStore
 from automq_broker.kernel.errors import Corrupt, Refused
@@ -149,7 +150,7 @@ async def restore(
         raise DamagedPoint(f"the restore point is damaged: {error}. {_START_AGAIN}") from error
     await _write_head(target, state, rng)
     await _delete_plan(target)
-    gap_offsets = next_offsets.gap_size(origin.restored_ms - origin.point_ms) if request.has_gap else 0
+    gap_offsets = gap_size(origin.restored_ms - origin.point_ms) if request.has_gap else 0
     return replace(_result(state, origin, is_repeat=False), losses=losses, gap_offsets=gap_offsets)
 
 

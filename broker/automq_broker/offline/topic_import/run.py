@@ -18,6 +18,7 @@ from automq_broker.contract.admin.imports import (
     ImportedObject,
     ImportState,
 )
+from automq_broker.contract.offset_gaps import gap_size
 from automq_broker.kernel.errors import Refused, Retry
 from automq_broker.metadata import imports, offset_gaps
 from automq_broker.metadata.keyspaces import POINTS
@@ -25,7 +26,6 @@ from automq_broker.metadata.state import State
 from automq_broker.metadata.tables import Stream
 from automq_broker.offline.bucket import DeadlineBucket
 from automq_broker.offline.metadata import read_cluster
-from automq_broker.offline.restore.next_offsets import gap_size
 from automq_broker.offline.topic_import.source import Source, packed
 from automq_broker.offline.topic_import.writer import Writer
 

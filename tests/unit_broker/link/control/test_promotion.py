@@ -345,7 +345,7 @@ def test_a_failover_reports_its_loss_waits_for_consent_and_survives_a_crash(fail
         request = api.FailoverRequest(link="old", pattern=".*")
         report = await world.other.act(request)
         assert not report.is_done
-        assert reasons(report.warnings) == [("t", "RecordsLost"), ("t", "TransactionsAborted")]
+        assert reasons(report.warnings) == [("t", "RecordsLost"), ("t", "TransactionsAborted"), ("", "OffsetsSkipped")]
         assert "in the last 2" in report.warnings[0].message
         assert world.states() == {"t": "following"}
         assert (await world.other.act(request.model_copy(update={"accept_loss": True}))).is_done

@@ -4,6 +4,7 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from automq_broker.contract.offset_gaps import GAP_OFFSETS
 from automq_broker.engine.produce.marker_writer import MarkerRequest
 from automq_broker.handlers.configs import config_changes
 from automq_broker.handlers.topics import create_partitions, create_topics, delete_records, delete_topics
@@ -158,7 +159,8 @@ def test_a_failover_aborts_each_open_transaction_once_without_the_source(dies_at
             await world.restart()
         await world.sealed()
         await world.change(TopicState.PROMOTED)
-        assert (await world.send(one_batch(b"new"))).base_offset == 5
+        assert world.row.cut_offsets == (5,)
+        assert (await world.send(one_batch(b"new"))).base_offset >= 5 + GAP_OFFSETS
         assert [each.value for each in await world.read(committed=True)] == [b"plain", b"new"]
 
     run(scenario)

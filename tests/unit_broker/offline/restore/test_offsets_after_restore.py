@@ -5,7 +5,7 @@ from dataclasses import replace
 from random import Random
 
 import pytest
-from automq_broker.contract.offset_gaps import GAP_OFFSETS
+from automq_broker.contract.offset_gaps import GAP_OFFSETS, gap_size
 from automq_broker.metadata import offset_gaps
 from automq_broker.metadata.keyspaces import OFFSET_GAPS
 from automq_broker.offline.restore import next_offsets
@@ -33,7 +33,7 @@ def test_new_records_skip_the_gap_unless_the_cluster_is_a_clone(has_gap, skipped
 
 
 def test_the_gap_grows_with_the_age_of_the_point():
-    sizes = [next_offsets.gap_size(ms) for ms in (-5, 0, 60_000)]
+    sizes = [gap_size(ms) for ms in (-5, 0, 60_000)]
     assert sizes == [GAP_OFFSETS, GAP_OFFSETS, GAP_OFFSETS + 60_000_000]
 
 
