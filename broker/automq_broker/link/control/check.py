@@ -110,8 +110,8 @@ async def check(context: Context, request: api.CheckLinkRequest) -> api.LinkChec
         what = "the source's groups, which a cut-over must list,"
         every_group = await findings.look_up(what, all_groups(source), is_needed=bool(link.groups)) or []
         selected = set(filter(link.selects_group, every_group))
-        others = await findings.look_up("the groups' offsets", readers.unnamed(source, link, every_group, set(names)))
-        groups = sorted(selected | others.known if others else selected)
+        read = await findings.look_up("the groups' offsets", readers.unnamed(source, link, every_group, set(names)))
+        groups = sorted(selected | read.known if read else selected)
         access = AccessCheck(context, link, source, metadata, findings)
         parts = (
             _sample(context, source, metadata, survey),
