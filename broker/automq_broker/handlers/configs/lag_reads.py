@@ -4,7 +4,7 @@ import asyncio
 import hashlib
 from collections import defaultdict
 from contextlib import suppress
-from typing import Annotated, Final
+from typing import Annotated, Final, NamedTuple
 
 from pydantic import Field, TypeAdapter, ValidationError
 
@@ -19,10 +19,12 @@ from automq_broker.handlers.context import RequestContext
 from automq_broker.handlers.fetch_activity import Fetcher
 from automq_broker.kernel.errors import ClientFault, Corrupt, Refused, Retry
 from automq_broker.kernel.ids import Offset
+from automq_broker.kernel.steps import Steps
 from automq_broker.log.partition import Isolation
 from automq_broker.metadata import offset_gaps
 from automq_broker.ports import NotFound
 from automq_broker.wire import records
+from automq_broker.wire.batches import BatchHeader
 from automq_broker.wire.codes import ErrorCode
 
 _QUESTIONS: Final[TypeAdapter[list[Question]]] = TypeAdapter(Annotated[list[Question], Field(max_length=QUESTIONS_MAX)])
@@ -30,10 +32,22 @@ _TEXT_MAX: Final = 32_767
 _BLOCKS_MAX, _BLOCKS_S = 8, 0.7
 """COST: a request reads so many blocks from the bucket, for so long. Other ages come from the metadata, as lower bounds."""
 _SCANNED_BYTES: Final = 16 << 10
+_DECOMPRESSED_BYTES_MAX: Final = 2 << 20
+"""COST: the age of a record in a larger batch is a lower bound."""
 _READERS_MAX: Final = 8
 _WATCHED_LEAST_S: Final = 5.0
 _WAITING_SHARE: Final = 0.3
 _FETCHER_COST, _QUESTION_COST = 5, 100
+
+
+class _Time(NamedTuple):
+    """A record's timestamp, or -1. It is either exact or too late."""
+
+    ms: int
+    is_exact: bool
+
+
+_UNKNOWN: Final = _Time(-1, is_exact=False)
 
 
 def identity_of(client: tuple[str, str, str], context: RequestContext) -> str:
@@ -65,18 +79,20 @@ async def facts(text: str, context: RequestContext) -> list[LogFacts]:
     blocks, rows = dict(zip(cold, read, strict=False)), []
     for question, partition, offset in asked:
         await slicer.spend(_QUESTION_COST + len(fetchers[question.identity]))
+        time = _UNKNOWN
+        if offset is not None and partition.is_open:
+            block = blocks.get((partition, offset))
+            time = await run_sliced(_next_time(engine, partition, offset, block, context.services.clock.now_ms()))
         if partition.is_open:
-            block = None if offset is None else blocks.get((partition, offset))
-            rows.append(_facts(partition, offset, block, fetchers[question.identity], context))
+            rows.append(_facts(partition, offset, time, fetchers[question.identity], context))
     return rows
 
 
 def _facts(
-    partition: Partition, offset: int | None, block: bytes | None, fetchers: list[Fetcher], context: RequestContext
+    partition: Partition, offset: int | None, time: _Time, fetchers: list[Fetcher], context: RequestContext
 ) -> LogFacts:
     services, log = context.services, partition.log
     now, now_ms = asyncio.get_running_loop().time(), services.clock.now_ms()
-    time_ms, is_exact = (-1, False) if offset is None else _next_ms(services.engine, partition, offset, block, now_ms)
     sampled_at, earlier_end = services.fetches.earlier_end(partition) or (now, 0)
     gaps = offset_gaps.of_stream(services.metadata.state, partition.stream_id)
     watched_s, open_ms = now - sampled_at, log.producers.transactions.unstable_since_ms
@@ -86,8 +102,8 @@ def _facts(
     return LogFacts(
         topic=partition.topic,
         partition=partition.index,
-        age_s=None if time_ms < 0 else max(0, now_ms - time_ms) / 1000,
-        is_age_exact=is_exact,
+        age_s=None if time.ms < 0 else max(0, now_ms - time.ms) / 1000,
+        is_age_exact=time.is_exact,
         watched_s=watched_s,
         rate=distance(gaps, earlier_end, log.high_watermark) / watched_s if watched_s >= _WATCHED_LEAST_S else None,
         stable_offset=log.last_stable_offset if log.is_stability_known else log.high_watermark,
@@ -125,25 +141,20 @@ async def _block(engine: Engine, partition: Partition, offset: int) -> bytes | N
     return None
 
 
-def _next_ms(engine: Engine, partition: Partition, offset: int, block: bytes | None, now_ms: int) -> tuple[int, bool]:
-    """Return the timestamp of the next batch that a consumer processes, or -1. It is either exact or too late.
+def _next_time(engine: Engine, partition: Partition, offset: int, block: bytes | None, now_ms: int) -> Steps[_Time]:
+    """Return the time of the next record that a consumer processes.
 
     A consumer that has processed everything may commit the offset of a transaction marker or of aborted records.
     """
     log, stream_id = partition.log, partition.stream_id
     if offset >= log.high_watermark:
-        return now_ms, True
+        return _Time(now_ms, is_exact=True)
     if found := engine.cache.views(stream_id, offset, log.high_watermark, _SCANNED_BYTES):
         block = b"".join(found[0])
     if block is None:
-        if offset == log.high_watermark - 1:  # it may be a marker
-            return -1, False
-        if _is_in_bucket(engine, partition, offset):
-            spans = engine.metadata.state.ranges_from(stream_id, offset, 1)
-            return spans[0].max_timestamp if spans else -1, False
-        return next((time_ms for _, _, time_ms in engine.cache.summaries(stream_id, offset)), -1), True
+        return _time_without_batch(engine, partition, offset)
     aborted = log.producers.transactions.aborted_among(offset, log.high_watermark)
-    for _, header in records.iter_headers(memoryview(block)):
+    for position, header in records.iter_headers(memoryview(block)):
         if header.last_offset < offset:
             continue
         is_aborted = any(
@@ -151,6 +162,37 @@ def _next_ms(engine: Engine, partition: Partition, offset: int, block: bytes | N
             for each in aborted
         )
         if header.records_count and not header.is_control and not is_aborted:
-            return header.max_timestamp, True
+            time = yield from _time_in_batch(header, memoryview(block)[position:], offset)
+            if time is not None:
+                return time
         offset = header.last_offset + 1
-    return (-1, False) if found and offset < log.high_watermark else _next_ms(engine, partition, offset, None, now_ms)
+    if not partition.is_open or (found and offset < log.high_watermark):
+        return _UNKNOWN
+    return (yield from _next_time(engine, partition, offset, None, now_ms))
+
+
+def _time_without_batch(engine: Engine, partition: Partition, offset: int) -> _Time:
+    """Return the newest timestamp of the batch or the stored range that has an offset."""
+    if offset == partition.log.high_watermark - 1:  # it may be a marker
+        return _UNKNOWN
+    if _is_in_bucket(engine, partition, offset):
+        spans = engine.metadata.state.ranges_from(partition.stream_id, offset, 1)
+        return _Time(spans[0].max_timestamp, is_exact=False) if spans else _UNKNOWN
+    batches = engine.cache.summaries(partition.stream_id, offset)
+    return next((_Time(time_ms, is_exact=first == last) for first, last, time_ms in batches), _UNKNOWN)
+
+
+def _time_in_batch(header: BatchHeader, batch: memoryview, offset: int) -> Steps[_Time | None]:
+    """Return the time of a batch's first record from `offset` on, or None if compaction has removed them all."""
+    if header.is_log_append_time:
+        return _Time(header.max_timestamp, is_exact=True)
+    try:
+        _, body = records.decompress_batch(batch, limit_bytes=_DECOMPRESSED_BYTES_MAX)
+        yield len(body) >> 10
+        for time_ms, _, record_offset in records.iter_record_summaries(header, body):
+            if record_offset >= offset:
+                return _Time(time_ms, is_exact=True)
+            yield 1
+    except ClientFault:
+        return _Time(header.max_timestamp, is_exact=False)
+    return None
