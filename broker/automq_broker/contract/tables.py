@@ -333,7 +333,9 @@ class TableStatus(BaseModel):
     last_commit_ms: int | None
     reported_ms: int | None
     location: str
-    retention_ratio: float
+    retention_ratio: float | None
+    """None if no worker measures it. A last value above 0 stays, as a lower bound."""
+
     bad_rows: int
     stored_bad_rows: int | None = None
 
@@ -357,6 +359,7 @@ def table_status(
     elif last.table and not _is_table_of(topic, configs, last.table):  # the worker has not seen the new name yet
         last = Report(state=State.STARTING, reported_ms=last.reported_ms)
         state, reason, lag_records = last.state, "", None
+    is_measured = state not in (State.NO_WORKER, State.STARTING) or last.retention_ratio > 0
     return TableStatus(
         topic=topic,
         table=last.table,
@@ -366,7 +369,7 @@ def table_status(
         last_commit_ms=last.last_commit_ms,
         reported_ms=report.reported_ms if report else None,
         location=last.location,
-        retention_ratio=last.retention_ratio,
+        retention_ratio=last.retention_ratio if is_measured else None,
         bad_rows=last.bad_rows,
         stored_bad_rows=last.stored_bad_rows,
     )

@@ -89,7 +89,7 @@ def _print(tables: Sequence[TableStatus], now_ms: int) -> None:
         counts = {"in the table": each.stored_bad_rows, "since the worker started": each.bad_rows}
         if bad := "".join(f"bad rows {which}: {count}; " for which, count in counts.items() if count):
             click.echo(f"{each.topic}: {bad}their column _error has the reason")
-        if each.retention_ratio >= _RETENTION_WARNING and each.state is not State.DISABLED:
+        if (each.retention_ratio or 0) >= _RETENTION_WARNING and each.state is not State.DISABLED:
             click.echo(
                 f"{each.topic}: records that the table lacks have used {each.retention_ratio:.0%} of the retention"
             )

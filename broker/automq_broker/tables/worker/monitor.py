@@ -33,7 +33,7 @@ class Monitor:
     def __init__(self, table: Table) -> None:
         self._table = table
         self._failing_since: float | None = None
-        self._time_ratio = 0.0
+        self._time_ratio: float | None = None
         self._time_checked_at = float("-inf")
         self._time_checked_for: object = None
 
@@ -56,7 +56,11 @@ class Monitor:
         with contextlib.suppress(UnavailableError):
             await self._check_time(cluster)
         sizes = await partition_sizes(config, topic) if retention_limit(topic, "retention.bytes") else {}
-        table.retention_ratio = max(self._time_ratio, size_ratio(table, sizes))
+        by_size = size_ratio(table, sizes)
+        if self._time_ratio is not None:
+            table.retention_ratio = max(self._time_ratio, by_size)
+        elif by_size > (table.last_retention_ratio or 0):  # without the age, only a rise is known
+            table.retention_ratio = by_size
 
     async def _check_time(self, cluster: Cluster) -> None:
         table = self._table

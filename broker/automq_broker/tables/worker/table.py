@@ -64,7 +64,9 @@ class Table:
     outage: str = ""
     """Why the brokers have not listed the topic's offsets for some time."""
 
-    retention_ratio: float = 0.0
+    retention_ratio: float | None = None
+    """None until this worker has measured it."""
+
     behind_since: float | None = None
     rows: int = 0
     bad_rows: int = 0
@@ -103,14 +105,21 @@ class Table:
 
     @property
     def lag(self) -> int | None:
-        """The number of offsets that are not in the table, or None until the brokers have listed them."""
-        if not self.ends:
+        """The number of offsets that are not in the table, or None while the brokers do not list them."""
+        if not self.ends or self.outage:
             return None
         offsets = self.offsets
         return sum(
             PartitionOffsets(self.starts[n], end, offsets.get(n), self.gaps.get(n, ())).lag
             for n, end in self.ends.items()
         )
+
+    @property
+    def last_retention_ratio(self) -> float | None:
+        """The ratio that this worker has measured, or else the one that its predecessor published."""
+        if self.retention_ratio is None and self.published.report is not None:
+            return self.published.report.retention_ratio or None
+        return self.retention_ratio
 
     def report(self, now_ms: int) -> Report:
         """Return the table's current report."""
@@ -131,7 +140,7 @@ class Table:
             table=name,
             last_commit_ms=opened.last_commit_ms if opened else None,
             location=opened.location if opened else "",
-            retention_ratio=self.retention_ratio,
+            retention_ratio=self.last_retention_ratio or 0.0,
             bad_rows=self.bad_rows,
             stored_bad_rows=opened.stored_bad_rows if opened else None,
         )

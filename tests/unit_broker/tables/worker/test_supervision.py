@@ -4,14 +4,18 @@ import asyncio
 import subprocess
 import sys
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from automq_broker.contract import tables
 from automq_broker.contract.tables import Report, State, table_status
+from automq_broker.tables.errors import UnavailableError
 from automq_broker.tables.worker.cluster import Published, Topic
 from automq_broker.tables.worker.messages import Progress
+from automq_broker.tables.worker.monitor import Monitor
 from automq_broker.tables.worker.process import TableProcess
 from automq_broker.tables.worker.retention import size_ratio, time_ratio
+from automq_broker.tables.worker.samples import samples_of
 from automq_broker.tables.worker.supervisor import spread
 from automq_broker.tables.worker.table import Table, job_of
 from unit_broker.tables.worker.world import JOB
@@ -112,6 +116,43 @@ class OneRecordPerSecond:
     def offsets_at(self, topic, partitions, time_ms):
         offset = max(0, -(-time_ms // 1000) - 1000)
         return dict.fromkeys(partitions, offset if offset < 100 else -1)
+
+
+def gauges(table):
+    wanted = {tables.LAG: "lag", tables.BEHIND: "behind", tables.RETENTION_RATIO: "ratio"}
+    return {wanted[each.metric]: each.value for each in samples_of(table) if each.metric in wanted}
+
+
+def test_a_restarted_worker_reports_no_zero_for_what_it_has_not_measured():
+    assert gauges(Table(topic=topic(), job=JOB)) == {}
+    last = Report(state=State.HALTED, reported_ms=1, table=JOB.table, retention_ratio=0.9)
+    table = Table(topic=topic(configs={"retention.ms": "100000"}), job=JOB, published=Published({0: 5}, last))
+    assert (gauges(table), table.report(2).retention_ratio) == ({"ratio": 0.9}, 0.9)
+
+    def refuse(*_):
+        raise UnavailableError("the bucket does not answer")
+
+    cluster = SimpleNamespace(
+        start_offsets=lambda *_: {0: 0, 1: 0},
+        end_offsets=lambda *_, stable: {0: 9, 1: 0},
+        skipped=lambda *_: {},
+        offsets_at=refuse,
+    )
+    asyncio.run(Monitor(table).measure(cluster, {}))
+    assert (table.lag, table.report(3).retention_ratio) == (4, 0.9)
+
+
+def test_a_table_that_had_caught_up_has_no_known_lag_during_an_outage():
+    table = table_at(100)
+    assert gauges(table) == {"lag": 0, "behind": 0}
+    table.outage = "the brokers do not answer"
+    assert gauges(table) == {}
+
+
+def test_the_status_has_no_use_of_retention_without_a_worker():
+    last = Report(state=State.RUNNING, reported_ms=0)
+    ratios = [table_status("t", ON, last, 5, now_ms).retention_ratio for now_ms in (0, 3_600_000)]
+    assert ratios == [0, None]
 
 
 def table_at(position, start=0, **configs):
