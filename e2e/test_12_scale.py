@@ -37,7 +37,7 @@ def test_a_cluster_grows_to_five_brokers_and_shrinks_to_three(
 
 def everybody_leads(kubectl: Kubectl) -> bool:
     """Whether each broker has partitions."""
-    return all(broker["partitions"] for broker in status(kubectl)["brokers"])
+    return all(broker.get("partitions") for broker in status(kubectl)["brokers"])
 
 
 def claims(kubectl: Kubectl) -> list[str]:

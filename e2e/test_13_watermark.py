@@ -132,10 +132,10 @@ def events(kubectl: Kubectl) -> list[str]:
 
 def has_partitions(kubectl: Kubectl, count: int) -> bool:
     """Whether this many brokers lead at least three partitions each."""
-    return sum(broker["partitions"] >= 3 for broker in status(kubectl)["brokers"]) == count
+    return sum(broker.get("partitions", 0) >= 3 for broker in status(kubectl)["brokers"]) == count
 
 
 def share(kubectl: Kubectl, before: set[str]) -> int:
     """Partitions of the brokers whose pods were not there before."""
     new = {id_of(pod, kubectl) for pod in set(brokers(kubectl)) - before}
-    return sum(int(broker["partitions"]) for broker in status(kubectl)["brokers"] if broker["id"] in new)
+    return sum(int(broker.get("partitions", 0)) for broker in status(kubectl)["brokers"] if broker["id"] in new)

@@ -203,4 +203,4 @@ def memory(kubectl: Kubectl) -> str:
 
 def partitions(kubectl: Kubectl, node_id: int) -> int:
     """Return the number of partitions that the broker serves."""
-    return sum(int(one["partitions"]) for one in status(kubectl)["brokers"] if one["id"] == node_id)
+    return sum(int(one.get("partitions", 0)) for one in status(kubectl)["brokers"] if one["id"] == node_id)

@@ -76,7 +76,7 @@ def wait_until_not_ready(kubectl: Kubectl, *nodes: layout.Node) -> None:
 
 def has_moved(durability: str, now: dict[str, Any]) -> bool:
     """Whether the first pool has all partitions of the only user topic if that is zonal, and none otherwise."""
-    on_disks = sum(each["partitions"] for each in now["brokers"] if each["id"] % 1000 < 500)
+    on_disks = sum(each.get("partitions", 0) for each in now["brokers"] if each["id"] % 1000 < 500)
     return bool(on_disks == (PARTITIONS if durability == "zonal" else 0))
 
 

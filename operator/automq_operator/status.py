@@ -52,8 +52,8 @@ class BrokerStatus(_Part):
     """Name of the PVC of the broker's WAL."""
     wal_state: Literal["Clean", "InUse", "Recovering", "Dirty", "Unknown"] = "Unknown"
     """State of the WAL. Dirty means that it may hold records that exist nowhere else, and no process is using it."""
-    partitions: int = 0
-    """Number of partitions open on the broker."""
+    partitions: int | None = None
+    """Number of partitions open on the broker. Absent while no broker responds."""
     failover_ready: bool | None = None
     """Whether the broker could fail over unattended right now. Absent until that has been checked."""
     failover_missing: list[str] | None = None

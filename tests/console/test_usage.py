@@ -110,3 +110,15 @@ def test_cost_opens_on_a_quiet_cluster_and_is_incomplete_without_a_broker(
     finally:
         first.kill()
         second.kill()
+
+
+def test_a_topic_has_no_rate_while_a_brokers_counter_is_new_or_has_restarted(page: Page, lone: BrokerProcess) -> None:
+    page.goto(f"http://127.0.0.1:{lone.admin_port}/console/")
+    shown = page.evaluate("""async () => {
+      const [{ added }, { rate }] = [await import("./lib/sizes.js"), await import("./lib/format.js")];
+      const report = (bytesIn) => ({ rows: [["t", [10, 0, bytesIn, 0, 1]]] });
+      const previous = { ...added({ 1: report(500) }, []), now: performance.now() - 1000 };
+      const next = [{ 1: report(500) }, { 1: report(20) }, { 1: report(500), 2: report(900) }];
+      return next.map((reports) => rate(added(reports, [], previous).totals.get("t").in));
+    }""")
+    assert shown == ["0 B/s", "–", "–"]

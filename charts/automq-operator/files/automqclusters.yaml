@@ -3027,7 +3027,7 @@ spec:
                         process is using it.
                     partitions:
                       type: integer
-                      description: Number of partitions open on the broker.
+                      description: Number of partitions open on the broker. Absent while no broker responds.
                     failoverReady:
                       type: boolean
                       description: Whether the broker could fail over unattended right now. Absent until that has been checked.

@@ -218,13 +218,16 @@ class ScreenReport:
             return "-", "-", "-"
         at, before = self._before.get(node_id, (now, figures))
         self._before[node_id] = (now, figures)
-        seconds = max(now - at, 1e-3)
-        wal = f"{_size(figures.wal_used)} of {_size(figures.wal_capacity)}"
         return (
-            _size(max(0.0, figures.bytes_in - before.bytes_in) / seconds),
-            _size(max(0.0, figures.bytes_out - before.bytes_out) / seconds),
-            wal,
+            _rate(figures.bytes_in - before.bytes_in, now - at),
+            _rate(figures.bytes_out - before.bytes_out, now - at),
+            f"{_size(figures.wal_used)} of {_size(figures.wal_capacity)}",
         )
+
+
+def _rate(size_bytes: float, seconds: float) -> str:
+    """Format a counter's increase per second. It is unknown at the first reading, and after a restart."""
+    return _size(size_bytes / seconds) if seconds > 0 and size_bytes >= 0 else "-"
 
 
 def _utilisation(world: World, node_id: int) -> str:

@@ -179,6 +179,7 @@ def _state(world: World, node_id: int) -> str:
 def _broker(cluster: Cluster, world: World, node_id: int, missing: list[str] | None) -> BrokerStatus:
     broker, instance, volume = world.broker(node_id), world.instance(node_id), world.volume(node_id)
     zones = world.zones_of_volume(node_id)
+    partitions = broker.partitions_open if broker else 0
     return BrokerStatus(
         id=node_id,
         epoch=broker.broker_epoch if broker else None,
@@ -187,7 +188,7 @@ def _broker(cluster: Cluster, world: World, node_id: int, missing: list[str] | N
         node=instance.host if instance else "",
         wal_volume=volume.name if volume else "",
         wal_state=_wal(broker),
-        partitions=broker.partitions_open if broker else 0,
+        partitions=partitions if world.is_metadata_known else None,
         failover_ready=None if missing is None else not missing,
         failover_missing=missing or None,
     )

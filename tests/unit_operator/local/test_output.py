@@ -7,7 +7,7 @@ import pytest
 from automq_operator.decide.model import FailoverPolicy, Plan, Policy
 from automq_operator.decide.plan import plan
 from automq_operator.report.log_lines import Changes
-from automq_operator.report.screen import PlainReport, ScreenReport
+from automq_operator.report.screen import PlainReport, ScreenReport, _rate
 from automq_operator.steps import StartBroker, Step, StepFailure
 from automq_operator.world import InstanceState, Status
 from fakes.kubernetes.fake_cluster import FakeCluster
@@ -144,3 +144,10 @@ def test_addresses_appear_only_when_all_brokers_are_ready(
 
     for text, count in ((output(1.0), 0), (output(None), 1)):
         assert (text.count("Kafka 127.0.0.1:1"), text.count("3 of 3 brokers serve")) == (count, count)
+
+
+@pytest.mark.parametrize(("increase", "seconds", "is_known"), [(0, 2, True), (0, 0, False), (-500, 2, False)])
+def test_a_rate_is_unknown_at_the_first_reading_and_after_a_restart(
+    increase: int, seconds: int, is_known: bool
+) -> None:
+    assert (_rate(increase, seconds) != "-") is is_known

@@ -511,3 +511,12 @@ def test_removed_zone_loses_its_brokers_and_stays_recorded() -> None:
     }
     assert sorted(world.forgotten) == [0, 1]
     assert [each["name"] for each in world.status["zones"]] == ["a", "b"]
+
+
+def test_the_status_has_no_partition_counts_while_no_broker_responds() -> None:
+    world, reconciler = running()
+    assert all(each["partitions"] for each in world.status["brokers"])
+    for node in world.api.of("Node"):
+        world.controllers.kill_node(node["metadata"]["name"])
+    world.run(reconciler, 3)
+    assert [(each["state"], each.get("partitions")) for each in world.status["brokers"]] == [("Unknown", None)] * 3

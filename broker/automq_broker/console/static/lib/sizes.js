@@ -26,12 +26,13 @@ export function useSizes(topic = "") {
   return data?.totals ?? (error || !isAllowed ? new Map() : null);
 }
 
-function added(reports, lacking, previous) {
+/** Adds up the brokers' rows. A rate is NaN if a counter is new or has restarted since the `previous` sum. */
+export function added(reports, lacking, previous) {
   const [now, counters, totals] = [performance.now(), new Map(), new Map()];
-  const perSecond = (bytes) => (Math.max(0, bytes) * 1000) / (now - previous?.now);
+  const perSecond = (bytes) => (bytes >= 0 ? (bytes * 1000) / (now - previous.now) : NaN);
   for (const [broker, report] of Object.entries(reports)) {
     for (const [name, [size, waiting, bytesIn, bytesOut, offsets]] of report?.rows ?? []) {
-      const [inBefore, outBefore] = previous?.counters.get(`${broker}/${name}`) ?? [bytesIn, bytesOut];
+      const [inBefore, outBefore] = previous?.counters.get(`${broker}/${name}`) ?? [];
       counters.set(`${broker}/${name}`, [bytesIn, bytesOut]);
       const row = { size, waiting, offsets, in: perSecond(bytesIn - inBefore), out: perSecond(bytesOut - outBefore) };
       for (const field in row) row[field] += totals.get(name)?.[field] ?? 0;
