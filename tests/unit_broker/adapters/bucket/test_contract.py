@@ -11,6 +11,7 @@ import pytest
 from automq_broker.adapters.bucket.directory.bucket import DirectoryBucket
 from automq_broker.adapters.bucket.selftest import check_bucket, detect_features
 from automq_broker.adapters.bucket.uri import open_bucket, parse_bucket_uri
+from automq_broker.adapters.process.io_threads import OBJECT_CONCURRENCY
 from automq_broker.bucket_client.retries import retry_briefly
 from automq_broker.kernel.errors import Corrupt
 from automq_broker.ports import (
@@ -423,6 +424,23 @@ def test_stream_is_stored_whole_or_not_at_all(bucket):
         assert await bucket.list("data/") == []
         await bucket.put_stream("data/a", parts(), if_absent=True)
         assert bytes(await bucket.get("data/a")) == content
+
+    asyncio.run(scenario())
+
+
+def test_more_streamed_copies_than_threads_all_end(bucket):
+    """Each copy holds a thread while it reads its source from the same bucket, as in an import."""
+    copies = [f"data/copy-{number:02d}" for number in range(OBJECT_CONCURRENCY.writers + 4)]
+
+    async def parts():
+        size = (await bucket.head("data/source")).size
+        yield [await bucket.get("data/source", 0, size)]
+
+    async def scenario():
+        await bucket.put("data/source", [b"records"])
+        async with asyncio.timeout(60):
+            await asyncio.gather(*(bucket.put_stream(key, parts(), if_absent=True) for key in copies))
+        assert [(each.key, each.size) for each in await bucket.list("data/copy-")] == [(key, 7) for key in copies]
 
     asyncio.run(scenario())
 

@@ -529,7 +529,7 @@ def test_swap_is_atomic_between_its_comparison_and_its_rename(tmp_path, change):
 
 
 def test_swaps_that_wait_for_a_frozen_controller_leave_threads_for_reads(tmp_path, monkeypatch):
-    """An overdue swap is retried repeatedly, and reads use the same threads."""
+    """An overdue swap is retried repeatedly."""
     monkeypatch.setattr(locks, "_LOCK_WAIT_S", 0.1)
 
     async def scenario():

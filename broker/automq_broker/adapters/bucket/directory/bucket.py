@@ -85,7 +85,9 @@ class DirectoryBucket:
 
     def __init__(self, root: Path) -> None:
         self.root = root.absolute()
-        self._threads = BucketThreads("bucket", _THREADS)
+        # SAFETY: a streamed write holds its thread while it waits for its parts, which may be read from this bucket.
+        self._readers = BucketThreads("bucket-read", _THREADS)
+        self._writers = BucketThreads("bucket-write", _THREADS)
         self._names = DurableNames(self.root)
         self._read_durably: dict[Path, tuple[int, int]] = {}
         with translated(str(self.root)):
@@ -98,14 +100,14 @@ class DirectoryBucket:
 
     async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
         """See Bucket.get. A range beyond the end of the object raises Corrupt, because a retry cannot fix it."""
-        return await self._threads.read(self._guarded(key, partial(self._read, key, start, end)))
+        return await self._readers.read(self._guarded(key, partial(self._read, key, start, end)))
 
     async def get_with_etag(self, key: str) -> tuple[bytes, str]:
         """See Bucket.get_with_etag. The ETag and the content come from one open file, so they match.
 
         The returned content is durable, even if its writer died before syncing it.
         """
-        return await self._threads.read(self._guarded(key, partial(self._read_with_etag, key)))
+        return await self._readers.read(self._guarded(key, partial(self._read_with_etag, key)))
 
     async def put(self, key: str, segments: Sequence[Buffer], *, if_absent: bool = False) -> str:
         """See Bucket.put. With `if_absent`, exactly one of several concurrent writers wins, also across processes."""
@@ -128,11 +130,11 @@ class DirectoryBucket:
 
     async def head(self, key: str) -> ObjectStat:
         """See Bucket.head."""
-        return await self._threads.read(self._guarded(key, partial(self._stat, key)))
+        return await self._readers.read(self._guarded(key, partial(self._stat, key)))
 
     async def list(self, prefix: str, start_after: str = "") -> list[ObjectStat]:
         """See Bucket.list; objects deleted while the listing runs are left out."""
-        return await self._threads.read(self._guarded(prefix, partial(self._list, prefix, start_after)))
+        return await self._readers.read(self._guarded(prefix, partial(self._list, prefix, start_after)))
 
     async def delete_many(self, keys: Sequence[str]) -> None:
         """See Bucket.delete_many; empty directories stay."""
@@ -140,11 +142,12 @@ class DirectoryBucket:
 
     async def close(self) -> None:
         """Release the threads. No lock is held between calls."""
-        self._threads.close()
+        self._readers.close()
+        self._writers.close()
 
     async def _write(self, key: str, work: Callable[[], T]) -> T:
         try:
-            return await self._threads.write(self._guarded(key, work))
+            return await self._writers.write(self._guarded(key, work))
         except NotFound as gone:  # not a valid result of a write: a directory or the temporary file was removed
             raise BucketUnavailable(str(gone)) from None
 
