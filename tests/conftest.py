@@ -31,6 +31,9 @@ settings.load_profile("explore" if os.environ.get("TEST_EXPLORE") else "same")
 # ORDER: before any import of the broker, which the conftest.py of a suite may make before the first hook runs.
 os.environ["NO_AUTOMQ_EXTENSIONS"] = "" if os.environ.get("TEST_COMPILED") else "1"
 
+# SAFETY: a renewal of AWS credentials runs in the background, and may outlive the variables that its test has set.
+os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+
 # They are removed, so that a pytest which a test starts runs all of its tests.
 _START_UNTIL = float(os.environ.pop("TEST_START_UNTIL", math.inf))
 _COMMIT = os.environ.pop("TEST_COMMIT", "")

@@ -76,14 +76,22 @@ def test_a_profile_and_another_region_can_be_named(source, tmp_path):
 
 
 @pytest.mark.parametrize(("lifetime", "roles"), [(timedelta(hours=1), 1), (timedelta(minutes=5), 3)])
-def test_a_client_outlives_its_sessions_and_assumes_its_role_again_only_before_that_expires(source, lifetime, roles):
+def test_a_client_outlives_its_sessions_and_assumes_its_role_again_only_before_that_expires(
+    source, monkeypatch, lifetime, roles
+):
     async def work(client):
-        for _ in range(3):
-            await client.metadata([])
-            await asyncio.sleep(source.session_s if len(source.logins) < 3 else 0)
+        await client.metadata([])
+        async with asyncio.timeout(30):
+            while len(source.logins) < 3 or len(set(key_ids(source))) < roles:  # a login does not wait for a renewal
+                await asyncio.sleep(source.session_s)
+                await client.metadata([])
 
+    monkeypatch.setattr("automq_broker.adapters.bucket.s3.credentials._LOOKUP_INTERVAL_S", 0)
     source.session_s, source.sts.lifetime = 0.5, lifetime
     run(source, work, options=f'{ROLE} awsRoleExternalId="shared" awsStsRegion="us-west-2"')
+    for thread in threading.enumerate():
+        if thread.name == "aws-credentials":  # the last renewal must not reach the next test's STS
+            thread.join()
     assert len(source.logins) >= 3
     assert min(len(set(key_ids(source))), 3) == roles
     assert {each["X-Amz-Security-Token"] for each in source.logins} == {"session/hunter2+"}

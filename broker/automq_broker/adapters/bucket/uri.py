@@ -21,7 +21,7 @@ from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
 from automq_broker.adapters.bucket.azure_gcs.location import AzureLocation, GcsLocation
 from automq_broker.adapters.bucket.directory.bucket import DirectoryBucket
-from automq_broker.adapters.bucket.s3.location import S3Location
+from automq_broker.adapters.bucket.s3.location import ENCRYPTIONS, S3Location
 from automq_broker.adapters.process.io_threads import OBJECT_CONCURRENCY, BucketConcurrency
 from automq_broker.contract.text import is_utf16
 from automq_broker.kernel.errors import Refused
@@ -43,7 +43,6 @@ _SECRET_KEYS = {
     *("accountkey", "sastoken", "sig"),
 }
 _FORMS = "a path, file:///path, s3://bucket, az://container?account=name and gs://bucket"
-_ENCRYPTIONS = ("AES256", "aws:kms", "aws:kms:dsse")
 _AUTH_TYPES = ("instance", "static")
 
 QUERY_KEYS = {
@@ -159,7 +158,7 @@ def _parse_s3(uri: str) -> S3Location:
         region=options.get("region"),
         endpoint=endpoint.rstrip("/") if endpoint else None,
         path_style=_flag(options, "pathStyle"),
-        sse=_choice(options, "sse", _ENCRYPTIONS),
+        sse=_choice(options, "sse", ENCRYPTIONS),
         kms_key_id=options.get("kmsKeyId"),
         credentials_file=_existing("credentialsFile", options.get("credentialsFile")),
         ca_file=_readable(options.get("caFile")),

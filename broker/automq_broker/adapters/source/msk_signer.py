@@ -3,10 +3,9 @@
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from aws_msk_iam_sasl_signer import MSKAuthTokenProvider  # type: ignore[import-untyped]
-from botocore.config import Config
 from botocore.credentials import (
     AssumeRoleCredentialFetcher,
     CredentialProvider,
@@ -15,20 +14,18 @@ from botocore.credentials import (
 )
 from botocore.session import Session
 
-from automq_broker.adapters.bucket.s3.credential_process import limit_processes
+from automq_broker.adapters.bucket.s3.credential_services import limit_waits
 from automq_broker.adapters.bucket.s3.credentials import RenewedCredentials
 from automq_broker.adapters.bucket.s3.errors import translated
 from automq_broker.kernel.errors import AutomqError
 from automq_broker.link.source import LINK_CLIENT_ID, SourceLoginFailed
 
-_STS: Final = Config(connect_timeout=5, read_timeout=5, retries={"total_max_attempts": 1})
-
 
 class Signer(CredentialProvider):
     """Signs with the identity that a login's JAAS options name, or else with the one of AWS's default chain.
 
-    The library's own lookups would call STS for each token, without a timeout. botocore keeps these credentials, and
-    renews them 15 minutes before they expire. Both methods raise SourceLoginFailed.
+    The library's own lookups would call STS for each token, without a timeout. These credentials are kept, and
+    renewed in the background. Both methods raise SourceLoginFailed.
     """
 
     def __init__(self, options: Mapping[str, str], region: str) -> None:
@@ -49,8 +46,7 @@ class Signer(CredentialProvider):
 def _find(options: Mapping[str, str], region: str) -> Credentials | None:
     session = Session(profile=options.get("awsProfileName") or None)
     session.set_config_variable("region", options.get("awsStsRegion") or region)
-    session.set_default_client_config(_STS)
-    limit_processes(session.get_component("credential_provider").providers)
+    limit_waits(session)
     if key_id := options.get("awsRoleAccessKeyId"):
         session.set_credentials(key_id, options["awsRoleSecretAccessKey"], options.get("awsRoleSessionToken") or None)
     own = session.get_credentials()

@@ -292,9 +292,10 @@ def test_unusable_credentials_are_refused_before_any_request(gcs, tmp_path, monk
     gcs.key_file.write_text(json.dumps({**json.loads(service_account_key()), "private_key": "TOPSECRET"}))
     with pytest.raises(BucketDenied, match=r"service-account.json is not valid$"):
         open_bucket(gcs.uri())
-    monkeypatch.setenv("GOOGLE_BEARER_TOKEN", "TOPSECRET")
-    with pytest.raises(BucketDenied, match=r"^unset GOOGLE_BEARER_TOKEN: secrets come only from"):
-        open_bucket(gcs.uri())
+    for variable in ("SERVICE_ACCOUNT", "GOOGLE_BEARER_TOKEN"):
+        monkeypatch.setenv(variable, "TOPSECRET")
+        with pytest.raises(BucketDenied, match=f"^unset {variable}: secrets come only from"):
+            open_bucket(gcs.uri())
     assert gcs.requests == []
 
 

@@ -18,7 +18,6 @@ from automq_broker.adapters.bucket.s3 import credential_process
 from automq_broker.adapters.bucket.s3.bucket import open_s3_bucket
 from automq_broker.adapters.bucket.s3.clients import make_clients
 from automq_broker.adapters.bucket.s3.credentials import RenewedCredentials
-from automq_broker.adapters.bucket.s3.errors import translated
 from automq_broker.adapters.bucket.s3.lifecycle import warnings_of
 from automq_broker.adapters.bucket.selftest import detect_features
 from automq_broker.adapters.bucket.uri import open_bucket, parse_bucket_uri
@@ -124,14 +123,14 @@ def test_ca_added_to_the_file_reaches_both_clients_of_a_running_process(s3, tmp_
 def test_keys_that_cannot_be_sent_deny_access_until_they_are_corrected(keys):
     found = [Credentials(NEW, "a"), Credentials(*keys)]
     credentials = RenewedCredentials(found.pop)
-    with pytest.raises(BucketDenied) as denied, credentials.tried(), translated("put"):
+    with pytest.raises(BucketDenied) as denied, credentials.tried("put"):
         credentials()
     assert "hush" not in str(denied.value)
     assert credentials()["access_key_id"] == NEW
 
 
 def keys_for(seconds):
-    """Return credentials as a credential_process prints them. With under ten minutes left, each request renews them."""
+    """Return credentials as a credential_process prints them. With under ten minutes left, their first use renews them."""
     end = datetime.now(UTC) + timedelta(seconds=seconds)
     return json.dumps({"Version": 1, "AccessKeyId": OLD, "SecretAccessKey": "a", "Expiration": end.isoformat()})
 
@@ -154,7 +153,7 @@ def test_failing_credential_process_denies_access_until_it_recovers(s3, monkeypa
         with pytest.raises(BucketDenied, match=cause):
             asyncio.run(bucket.list(""))
     # jq prints missing values like this.
-    for failure in ("null", json.dumps(json.loads(keys_for(500)) | {"Expiration": None})):
+    for failure in ("null", json.dumps(json.loads(keys_for(500)) | {"SecretAccessKey": None})):
         printed.write_text(failure)
         with pytest.raises(BucketDenied):
             asyncio.run(bucket.list(""))
@@ -220,7 +219,7 @@ def test_credential_chain_is_reloaded_after_a_denial_and_then_periodically():
     credentials = RenewedCredentials(lambda: found[-1]() if callable(found[-1]) else found[-1], lambda: now[0])
 
     def refused():
-        with pytest.raises(BucketDenied), credentials.tried():
+        with pytest.raises(BucketDenied), credentials.tried("put"):
             raise BucketDenied("no")
         return credentials.get_frozen_credentials().access_key
 
@@ -230,7 +229,7 @@ def test_credential_chain_is_reloaded_after_a_denial_and_then_periodically():
     found.append(Credentials("third", "a"))
     assert refused() == "second"
     now[0] = 10.0
-    assert credentials()["access_key_id"] == "third"
+    assert refused() == "third"
 
     def half_written():
         raise ConfigParseError(path="credentials")

@@ -16,6 +16,7 @@ from automq_broker.tables.iceberg.catalog import open_catalog
 from automq_broker.tables.iceberg.settings import CatalogSettings
 from automq_broker.tables.iceberg.warehouse import Warehouse
 from fakes.storage.lake import Lake
+from fakes.storage.recording_server import confine_aws, recording_server
 from fakes.storage.seaweed import ACCESS_KEY, SECRET_KEY
 from fakes.storage.table_rig import EAGER, TableRig, write
 from pyiceberg.table.update import SetPropertiesUpdate
@@ -234,6 +235,18 @@ def test_a_missing_region_is_reported_instead_of_looked_up(monkeypatch):
         monkeypatch.delenv(name, raising=False)
     with pytest.raises(HaltedError, match=r"s3\.region"):
         Warehouse({}).new_input("s3://bucket/file")
+
+
+def test_no_variable_overrules_the_endpoint_of_the_warehouse(monkeypatch):
+    with recording_server() as named, recording_server() as other:
+        confine_aws(monkeypatch, other)
+        for variable in ("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"):
+            monkeypatch.setenv(variable, other.url)
+        properties = {"endpoint": named.url, "access-key-id": "key", "secret-access-key": "secret"}
+        properties |= {"connect-timeout": "30", "request-timeout": "30"}
+        Warehouse({f"s3.{name}": value for name, value in properties.items()}).replace("s3://lake/file", b"rows")
+    assert [each.target for each in named.requests] == ["/lake/file"]
+    assert other.requests == []
 
 
 @pytest.mark.parametrize("expired_status", [401, 403, 501])

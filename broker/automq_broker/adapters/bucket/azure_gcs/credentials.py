@@ -27,6 +27,7 @@ _OVERRIDING_VARIABLES = {
         "GOOGLE_SERVICE_ACCOUNT",
         "GOOGLE_SERVICE_ACCOUNT_KEY",
         "GOOGLE_SERVICE_ACCOUNT_PATH",
+        "SERVICE_ACCOUNT",
     ),
 }
 """Variables that obstore obeys whatever its options say."""

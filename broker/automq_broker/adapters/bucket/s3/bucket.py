@@ -119,7 +119,7 @@ class S3Bucket(ThreadedBucket):
         self._prefix = f"{location.prefix}/" if location.prefix else ""
         self._part_bytes = part_bytes
         self._single_put_bytes = single_put_bytes
-        self._encryption = _encryption_of(location)
+        self._encryption = _encryption_of(clients.location)
         self._part_pool = ThreadPoolExecutor(max_workers=_PART_WRITERS, thread_name_prefix="s3-part")
         self._detection: asyncio.Task[Sequence[str]] | None = None
         self._quotes_etags: bool | None = None
@@ -252,11 +252,11 @@ class S3Bucket(ThreadedBucket):
         self._upload(key, parts, if_absent, parts_at_once=1)
 
     def _upload(self, key: str, parts: Iterable[Sequence[Buffer]], if_absent: bool, *, parts_at_once: int) -> str:
-        with _unnamed_404_as_outage(), self._located(), self._credentials.tried():
+        with _unnamed_404_as_outage(), self._located(), self._credentials.tried(f"put {key}"):
             return upload_multipart(self._multipart_target(key, parts_at_once), parts, if_absent=if_absent)
 
     def _compose(self, composition: Composition) -> None:
-        with _unnamed_404_as_outage(), self._located(), self._credentials.tried():
+        with _unnamed_404_as_outage(), self._located(), self._credentials.tried("compose"):
             composition.run()
 
     def _multipart_target(self, key: str, parts_at_once: int) -> MultipartTarget:
@@ -345,7 +345,7 @@ class S3Bucket(ThreadedBucket):
         """Wrap a request: translate its errors, reload credentials after a denial, and explain a wrong region."""
         with self._located():
             try:
-                with self._credentials.tried(), translated(subject):
+                with self._credentials.tried(subject), translated(subject):
                     yield
             except (RegionRedirect, MalformedAuthorization) as error:
                 if advice := advice_on_region(self._control, self.location.bucket):

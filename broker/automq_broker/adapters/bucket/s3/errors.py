@@ -38,7 +38,8 @@ _BARE_REDIRECT = "redirect without LOCATION"
 
 _BAD_CERTIFICATE = "InvalidCertificate"
 _TRUST_HINT = (
-    "the endpoint's certificate is checked against caFile in the bucket URI, else AWS_CA_BUNDLE, else the system"
+    "the endpoint's certificate is checked against the first of these: caFile in the bucket URI, AWS_CA_BUNDLE, "
+    "REQUESTS_CA_BUNDLE, SSL_CERT_FILE and the system's CAs"
 )
 _PROFILE_HINT = "it must begin with a profile such as [default], and be UTF-8 without a byte-order mark"
 _FULL_HINT = (
@@ -112,7 +113,12 @@ class ErrorResponse:
 
     def __str__(self) -> str:
         words = (str(self.status) if self.status else "", self.code, self.message)
-        return _KEY_ID.sub("<access key id>", " ".join(word for word in words if word))
+        return without_key_ids(" ".join(word for word in words if word))
+
+
+def without_key_ids(text: str) -> str:
+    """Return `text` with a placeholder for each access key id."""
+    return _KEY_ID.sub("<access key id>", text)
 
 
 @contextmanager
@@ -121,9 +127,9 @@ def translated(subject: str) -> Iterator[None]:
     try:
         yield
     except boto.ClientError as error:
-        raise bucket_error(_parse_boto_error(error), subject) from None
+        raise bucket_error(parse_boto_error(error), subject) from None
     except boto.BotoCoreError as error:
-        reason = f"{subject}: {_KEY_ID.sub('<access key id>', str(error))}"
+        reason = f"{subject}: {without_key_ids(str(error))}"
         if isinstance(error, boto.SSLError):
             raise BucketDenied(f"{reason}: {_TRUST_HINT}") from None
         if isinstance(error, boto.ConfigParseError):
@@ -161,7 +167,8 @@ def bucket_error(response: ErrorResponse, subject: str) -> AutomqError:
     return RegionRedirect(text) if 300 <= response.status < 400 else denial(text)
 
 
-def _parse_boto_error(error: boto.ClientError) -> ErrorResponse:
+def parse_boto_error(error: boto.ClientError) -> ErrorResponse:
+    """Return the response in one of boto3's errors."""
     found = error.response.get("Error", {})
     status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
     code = str(found.get("Code", ""))

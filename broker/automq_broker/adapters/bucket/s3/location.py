@@ -3,6 +3,8 @@
 from dataclasses import dataclass
 from pathlib import Path
 
+ENCRYPTIONS = ("AES256", "aws:kms", "aws:kms:dsse")
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class S3Location:
