@@ -19,7 +19,8 @@ head and releases up to 0.3.0 write such heads.
 import asyncio
 import logging
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 from uuid import UUID
@@ -28,10 +29,13 @@ from automq_broker.bucket_client.client import ObjectStore
 from automq_broker.controller.config import ELECTION_S, ControllerConfig, Identity
 from automq_broker.controller.log.head_store import HeadStore, MetadataLost
 from automq_broker.controller.log.loader import load_state
-from automq_broker.kernel.errors import Refused
+from automq_broker.kernel.errors import Corrupt, Refused
+from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata.serde.head import Head
-from automq_broker.objects.keys import WAL_PREFIX, parse_wal_claim_key, parse_wal_segment_key
+from automq_broker.objects.keys import before_wal_segment, parse_wal_claim_key, parse_wal_segment_key, wal_claim_key
+from automq_broker.objects.wal_listings import Listing, wal_listings
 from automq_broker.ports import NotFound
+from automq_broker.wal.segments import decode_claim
 
 _log = logging.getLogger("automq_broker.controller.ownership")
 
@@ -147,7 +151,8 @@ class OwnershipCheck:
             status = f"the cluster in the bucket has another inter-broker secret, waiting until {until}"
             self._report_status(status)
             _log.warning("%s cluster=%s", status, head.cluster_id)
-        wals = await self._wal_objects(bucket)
+        listings = await self._wal_listings(bucket, head)
+        wals = await _wal_objects(listings)
         silent_s, changes = 0.0, 0
         while silent_s < needed_s or not is_candidate:
             await asyncio.sleep(_POLL_S)
@@ -160,7 +165,7 @@ class OwnershipCheck:
                 head, silent_s, changes = found.head, 0.0, changes + 1
             if changes > 1:  # the first write may have begun before the controller's secret was replaced
                 raise self._running(head, f"node {head.controller.node_id} at {head.controller.endpoint} leads it")
-        are_wals_written = not (await self._wal_objects(bucket)) <= wals
+        are_wals_written = not (await _wal_objects(listings)) <= wals
         if await _has_changed(bucket, head):
             return
         if are_wals_written:
@@ -172,19 +177,17 @@ class OwnershipCheck:
             )
         self._stopped_at = head.nonce
 
-    async def _wal_objects(self, bucket: HeadStore) -> set[tuple[str, str]]:
-        """Return the keys and ETags of the WALs' claims and segments."""
-        found: set[tuple[str, str]] = set()
+    async def _wal_listings(self, bucket: HeadStore, head: Head) -> list[tuple[ObjectStore, Listing]]:
+        """Return listings that show every later write to a WAL. They skip what the cluster's brokers have trimmed."""
+        nodes: list[NodeId] = []
+        with suppress(NotFound):  # a running controller has replaced this head, which the caller is about to see
+            state = (await load_state(bucket, head, ControllerConfig())).state
+            nodes = [*state.nodes, *state.forgotten]
+        listings: list[tuple[ObjectStore, Listing]] = []
         for store in filter(None, (bucket, self._wal_store)):
-            last = ""
-            while page := await store.list(WAL_PREFIX, last):
-                last = page[-1].key
-                found.update(
-                    (each.key, each.etag)
-                    for each in page
-                    if parse_wal_claim_key(each.key) is not None or parse_wal_segment_key(each.key) is not None
-                )
-        return found
+            trimmed = {node_id: await _last_trimmed_key(store, node_id) for node_id in nodes}
+            listings += [(store, each) for each in wal_listings(trimmed)]
+        return listings
 
     def _running(self, head: Head, evidence: str) -> Refused:
         return Refused(
@@ -199,6 +202,32 @@ class OwnershipCheck:
         if has_secret:
             return "that broker is standalone, and has no inter-broker secret"
         return "this broker has neither its data directory nor its WAL volume"
+
+
+async def _last_trimmed_key(store: ObjectStore, node_id: NodeId) -> str:
+    """Return the key after which a node's WAL begins, or "" if it has no readable claim in this bucket."""
+    key = wal_claim_key(node_id)
+    try:
+        claim = decode_claim(await store.get(key), key)
+    except (NotFound, Corrupt):
+        return ""
+    oldest = claim.logs[0]
+    return before_wal_segment(node_id, oldest.epoch, oldest.first)
+
+
+async def _wal_objects(listings: Sequence[tuple[ObjectStore, Listing]]) -> set[tuple[str, str]]:
+    """Return the keys and ETags of the claims and segments in these listings."""
+    found: set[tuple[str, str]] = set()
+    for store, (prefix, start_after) in listings:
+        last = start_after
+        while page := await store.list(prefix, last):
+            last = page[-1].key
+            found.update(
+                (each.key, each.etag)
+                for each in page
+                if parse_wal_claim_key(each.key) is not None or parse_wal_segment_key(each.key) is not None
+            )
+    return found
 
 
 async def _has_changed(bucket: HeadStore, head: Head) -> bool:

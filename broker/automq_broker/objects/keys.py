@@ -179,6 +179,11 @@ def wal_segment_key(node_id: NodeId, epoch: BrokerEpoch, number: int) -> str:
     return f"{wal_prefix(node_id, epoch)}{number:020d}"
 
 
+def before_wal_segment(node_id: NodeId, epoch: BrokerEpoch, number: int) -> str:
+    """Return the `start_after` of a listing that begins with this WAL segment."""
+    return wal_segment_key(node_id, epoch, number - 1) if number else wal_prefix(node_id, epoch)
+
+
 def parse_wal_segment_key(key: str) -> tuple[BrokerEpoch, int] | None:
     """Return (epoch, number) for the key of a WAL segment or a seal; None for any other key, including the claim's."""
     found = _WAL_KEY.fullmatch(key)

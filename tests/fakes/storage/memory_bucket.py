@@ -94,6 +94,8 @@ class MemoryStore:
     """A write gets 429 if its key was written less than this long ago. GCS and R2 allow one write a second."""
     written_at: dict[str, float] = field(default_factory=dict)
     """The event loop's time of each key's last write. Kept only if there is a `rewrite_interval_s`."""
+    slow_to_list: set[str] = field(default_factory=set)
+    """Keys that stand for millions of delete markers. A listing that would cross one times out."""
     can_copy: bool = True
     has_copy_checksums: bool = True
     """Without either of these two, `compose` raises CopyUnsupported."""
@@ -223,6 +225,8 @@ class MemoryBucket:
     async def list(self, prefix: str, start_after: str = "") -> list[ObjectStat]:
         """See Bucket.list."""
         await self._enter("list")
+        if any(key.startswith(prefix) and key > start_after for key in self.store.slow_to_list):
+            raise BucketUnavailable(f"list {prefix}: timed out")
         keys = [key for key in self.store.keys(prefix) if key > start_after][:LIST_PAGE]
         return [self._stat(key, self.store.objects[key]) for key in keys]
 

@@ -51,8 +51,10 @@ async def stopped_cluster(objects, is_released=True):
         (1500, lambda head, state: keys.data_key(0xFFFF)),
         (5, lambda head, state: keys.snapshot_key(head.seq + 2, "later")),
         (5, lambda head, state: keys.wal_segment_key(1, state.last_epoch + 1, 0)),
+        (5, lambda head, state: keys.wal_segment_key(0, state.last_epoch + 1, 0)),
+        (5, lambda head, state: keys.delta_key(head.seq + 2, "0")),
     ],
-    ids=["object", "object in a large bucket", "in its last prefix", "snapshot", "WAL segment"],
+    ids=["object", "object in a large bucket", "in its last prefix", "snapshot", "new WAL", "known WAL", "delta"],
 )
 @story
 async def test_a_head_that_is_older_than_an_object_is_refused(is_released, objects, later_key):
@@ -74,6 +76,23 @@ async def test_a_head_that_is_older_than_an_object_is_refused(is_released, objec
 async def test_the_last_head_is_accepted_whatever_the_store_is_like_by_now(objects):
     world = await stopped_cluster(objects)
     assert (await world.started(0, checks=FirstTermChecks(unsafe_store))).node.is_active_controller
+
+
+@story
+async def test_a_start_does_not_list_across_deleted_objects():
+    world = ClusterWorld()
+    members = [await world.joined(node_id) for node_id in (0, 1, 1000)]
+    while (await lease(members[0], 10_000)).end < 100_000:
+        pass
+    for each in members:
+        world.kill(each)
+    world.store.slow_to_list = {keys.wal_segment_key(each.node_id, each.broker_epoch, 0) for each in members}
+    world.store.slow_to_list |= {keys.data_key(1), keys.delta_key(1, "old"), keys.snapshot_key(1, "old")}
+    member = world.member(0, checks=FirstTermChecks(safe_store))
+    async with asyncio.timeout(120):
+        await member.node.start()
+        while not member.node.is_active_controller:
+            await asyncio.sleep(1)
 
 
 @story

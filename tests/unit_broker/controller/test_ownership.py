@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from contextlib import nullcontext
 from dataclasses import replace
 from random import Random
 from uuid import UUID
@@ -14,6 +15,8 @@ from automq_broker.controller.ownership import OwnershipCheck, Proofs
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.serde import head as heads
 from automq_broker.objects.keys import HEAD_KEY, wal_claim_key, wal_segment_key
+from automq_broker.wal.segments import Claim, Log, encode_claim
+from automq_broker.wal.superblock import SUPERBLOCK_BYTES
 from fakes.coordinators.group_broker import story
 from fakes.metadata.cluster_world import ClusterWorld
 from fakes.storage.memory_bucket import MemoryBucket, MemoryStore
@@ -124,6 +127,24 @@ async def test_a_cluster_whose_wals_are_written_is_running_although_its_head_is_
     with pytest.raises(Refused, match="write to their WALs"):
         await starting
     assert stranger.bucket.puts == 0
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+@story
+async def test_wals_are_watched_without_a_listing_across_their_deleted_segments(is_written):
+    world = ClusterWorld()
+    for member in await production(world):
+        world.kill(member)
+    for node_id in (0, 1):
+        claim = Claim(node_id=node_id, nonce=bytes(16), logs=(Log(epoch=2, first=500),), page=bytes(SUPERBLOCK_BYTES))
+        world.store.plant(wal_claim_key(node_id), encode_claim(claim))
+        world.store.slow_to_list.add(wal_segment_key(node_id, 2, 499))
+    starting = asyncio.create_task(twin(world, ["new"]).node.start())
+    await asyncio.sleep(30)
+    if is_written:
+        world.store.plant(wal_segment_key(1, 2, 500), b"records")
+    with pytest.raises(Refused, match="write to their WALs") if is_written else nullcontext():
+        await asyncio.wait_for(starting, 120)
 
 
 @pytest.mark.parametrize("is_released", [True, False], ids=["stopped", "crashed"])

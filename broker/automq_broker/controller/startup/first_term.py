@@ -2,6 +2,9 @@
 
 On an outdated head, brokers would serve an earlier state and issue offsets and ids a second time. Object ids, broker
 epochs and commit numbers are in the head before they are in a key, so a key with a higher one proves a later head.
+
+Each listing begins after the numbers that the head knows. Below them, a versioned bucket has the delete markers of all
+recently deleted objects, and a listing across those can take longer than a request may.
 """
 
 import asyncio
@@ -11,12 +14,15 @@ from typing import Final
 from automq_broker.concurrency.gather import gather_or_cancel
 from automq_broker.controller.log.head_store import ConfirmedHead, HeadStore
 from automq_broker.kernel.errors import Refused
-from automq_broker.kernel.ids import ObjectId
+from automq_broker.kernel.ids import BrokerEpoch, ObjectId
 from automq_broker.metadata.serde.head import Head
 from automq_broker.metadata.state import State
 from automq_broker.objects import keys
+from automq_broker.objects.wal_listings import wal_listings
 
 _LISTINGS_AT_ONCE: Final = 32
+_FEW_OBJECT_IDS: Final = 100_000
+"""A cluster that has issued fewer ids has too few delete markers of data objects to slow a listing."""
 
 
 class FirstTermChecks:
@@ -69,14 +75,22 @@ async def _later_key(bucket: HeadStore, head: Head, state: State) -> str:
 
     async def search_data() -> str:
         """COST: a large bucket gets one listing for each of the 256 data prefixes, which skips the known ids."""
-        page = [each.key for each in await bucket.list(keys.DATA_PREFIX)]
-        if (key := next(filter(is_later, page), "")) or not page or not await bucket.list(keys.DATA_PREFIX, page[-1]):
-            return key
+        if state.next_object_id < _FEW_OBJECT_IDS:
+            page = [each.key for each in await bucket.list(keys.DATA_PREFIX)]
+            key = next(filter(is_later, page), "")
+            if key or not page or not await bucket.list(keys.DATA_PREFIX, page[-1]):
+                return key
         last_known = f"{state.next_object_id - 1:020d}"
         prefixes = (keys.data_key(ObjectId(each)).rpartition("/")[0] for each in range(keys.DATA_PREFIXES))
         return await _any([asyncio.create_task(search(f"{each}/", f"{each}/{last_known}")) for each in prefixes])
 
-    others = [asyncio.create_task(search(each)) for each in (keys.DELTA_PREFIX, keys.SNAPSHOT_PREFIX, keys.WAL_PREFIX)]
+    next_epoch = BrokerEpoch(state.last_epoch + 1)
+    listings = [
+        (keys.DELTA_PREFIX, keys.delta_key(head.seq + 2, "")),
+        (keys.SNAPSHOT_PREFIX, keys.snapshot_key(head.seq + 2, "")),
+        *wal_listings({each: keys.wal_prefix(each, next_epoch) for each in (*state.nodes, *state.forgotten)}),
+    ]
+    others = [asyncio.create_task(search(prefix, start_after)) for prefix, start_after in listings]
     return await _any([asyncio.create_task(search_data()), *others])
 
 

@@ -7,6 +7,7 @@ import re
 from dataclasses import replace
 
 import pytest
+from automq_broker.adapters.wal.s3 import segment_store
 from automq_broker.assembly.wal import _closing
 from automq_broker.kernel.errors import Corrupt, Fenced
 from automq_broker.objects.keys import wal_claim_key, wal_segment_key
@@ -499,6 +500,46 @@ def test_startup_deletes_segments_orphaned_by_a_crash_but_keeps_seals():
         assert second.recovered == [A]
         assert segments_in(store) == [(1, 0)]
         assert wal_segment_key(NODE, 1, 1) in store.objects
+
+    run_virtual(scenario())
+
+
+async def trimmed_log(store: MemoryStore, monkeypatch, leftovers: range) -> None:
+    """Store a log whose segments below 20 are trimmed, and of which a start sweeps the last two at once."""
+    monkeypatch.setattr(segment_store, "_RECENT_SEGMENTS", 2)
+    owner = await started(store)
+    lsns = await appended(owner, *[A] * 21)
+    await asyncio.sleep(1)
+    kept = {key: store.data(key) for key in (wal_segment_key(NODE, 1, number) for number in leftovers)}
+    owner.trim(lsns[20])
+    await owner.device.close()
+    for key, data in kept.items():
+        store.plant(key, data)
+
+
+def test_a_takeover_deletes_a_long_trail_of_leftovers_without_listing_across_the_deleted_segments(monkeypatch):
+    async def scenario():
+        store = MemoryStore()
+        await trimmed_log(store, monkeypatch, range(13, 20))
+        store.slow_to_list.add(wal_segment_key(NODE, 1, 0))
+        adopter = await started(store, 2)
+        await asyncio.wait_for(adopter.device.close(), 10)
+        assert adopter.recovered == [A]
+        assert segments_in(store) == [(1, 20)]
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("is_erasure", [False, True])
+def test_a_leftover_among_the_deleted_segments_is_deleted_later_or_by_an_erasure(monkeypatch, is_erasure):
+    async def scenario():
+        store = MemoryStore()
+        await trimmed_log(store, monkeypatch, range(3, 4))
+        owner = await started(store, 2)
+        await asyncio.sleep(10)
+        assert segments_in(store) == [(1, 3), (1, 20)]
+        await (asyncio.wait_for(owner.device.wait_deleted(), 10) if is_erasure else asyncio.sleep(300))
+        assert segments_in(store) == [(1, 20)]
 
     run_virtual(scenario())
 

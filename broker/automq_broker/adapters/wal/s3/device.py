@@ -10,9 +10,12 @@ The engine sees the same positions, blocks and superblocks as on a disk. They ar
   epoch takes the WAL from its previous owner.
 - `sync` seals the logs of all earlier epochs and indexes their segments. After that no other process can append.
 - Segments below the trim point are deleted once the superblock with that trim point is durable.
+- A start deletes what the previous owner's last trims left. The search for older leftovers lists across all deleted
+  segments, which is slow in a versioned bucket. So it runs later, and only an erasure waits for it.
 """
 
 import asyncio
+import contextlib
 import random
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
@@ -42,6 +45,7 @@ Done = Callable[[BaseException | None], None]
 SEGMENT_BYTES_MAX = 8 << 20
 SEGMENTS_IN_FLIGHT_MAX = 50
 _READS_AT_ONCE = 64
+_FULL_SWEEP_AFTER_S = 300.0
 _SEGMENTS_PER_OWNER_CHECK = 16
 """Segments between two ownership checks.
 
@@ -114,6 +118,8 @@ class S3WalDevice:
         self._readers = asyncio.Semaphore(_READS_AT_ONCE)
         self._tasks: set[asyncio.Task[None]] = set()
         self._deletions: set[asyncio.Task[None]] = set()
+        self._full_sweep: asyncio.Task[None] | None = None
+        self._is_full_sweep_wanted = asyncio.Event()
         self._failure: AutomqError | None = None
         self._is_closed = False
 
@@ -284,13 +290,21 @@ class S3WalDevice:
         if dropped:
             self._start_deletion(self._store.delete(dropped))
 
-    def _start_deletion(self, work: Coroutine[Any, Any, None]) -> None:
+    def _start_deletion(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
         task = self._start(work)
         self._deletions.add(task)
         task.add_done_callback(self._deletions.discard)
+        return task
+
+    async def _sweep_later(self, epoch: BrokerEpoch, live: frozenset[tuple[BrokerEpoch, int]]) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_FULL_SWEEP_AFTER_S):
+                await self._is_full_sweep_wanted.wait()
+        await self._store.sweep(epoch, live)
 
     async def wait_deleted(self) -> None:
         """See `SharedWal.wait_deleted`."""
+        self._is_full_sweep_wanted.set()
         # A deletion may add its keys to one that began later, which the second pass waits for.
         for _ in range(2):
             if self._deletions:
@@ -365,7 +379,9 @@ class S3WalDevice:
             # Otherwise each failed start would leave one more log in the claim
             await self._put_claim(self._superblock, self._page)
         live = frozenset((segment.epoch, segment.number) for segment in self._index)
-        self._start_deletion(self._store.sweep(epoch, live))
+        oldest = before[0] if before else Log(epoch=epoch, first=0)
+        self._start_deletion(self._store.sweep_recent(oldest, epoch, live))
+        self._full_sweep = self._start_deletion(self._sweep_later(epoch, live))
 
     async def survey(self, *, seal_logs: bool = False) -> None:
         """Index the segments that the earlier logs hold now, and optionally seal those logs. Raises Corrupt."""
@@ -404,9 +420,12 @@ class S3WalDevice:
         """See `WalDevice.close`. Waits without a timeout for writes and deletions in flight."""
         self._send_forming()
         self._is_closed = True
+        if self._full_sweep is not None:
+            self._full_sweep.cancel()
         try:
             while self._tasks:
                 await asyncio.wait(self._tasks)
+            await self._store.delete([])  # finishes the deletions that a cancelled sweep had in hand
         finally:
             for task in self._tasks:
                 task.cancel()

@@ -47,6 +47,8 @@ from automq_broker.wal.segments import (
 _HEADERS_AT_ONCE = (16, 64)
 """Segment headers read concurrently: at first, and once a log has turned out to be long."""
 _DELETES_AT_ONCE = 1000
+_RECENT_SEGMENTS = 1000
+"""How far before a log's first needed segment `sweep_recent` begins: about four minutes of a busy broker."""
 
 
 class ClaimMoved(Fenced):
@@ -325,10 +327,28 @@ class SegmentStore:
         seal.
 
         SAFETY: seals are never deleted. A PUT that was in flight when its writer died may still arrive.
+
+        COST: in a versioned bucket, the listing crosses the delete markers of all segments, which can take minutes.
         """
+        await self._sweep_after("", below, live)
+
+    async def sweep_recent(self, oldest: Log, below: BrokerEpoch, live: frozenset[tuple[BrokerEpoch, int]]) -> None:
+        """Like `sweep`, but begin shortly before the oldest log that is needed, or as far back as its leftovers reach."""
+        reach = _RECENT_SEGMENTS
+        while True:
+            number = max(0, oldest.first - reach)
+            start_after = keys.before_wal_segment(self.node_id, oldest.epoch, number)
+            first_found = await self._sweep_after(start_after, below, live)
+            if number == 0 or first_found != keys.wal_segment_key(self.node_id, oldest.epoch, number):
+                return
+            reach *= 2
+
+    async def _sweep_after(self, after: str, below: BrokerEpoch, live: frozenset[tuple[BrokerEpoch, int]]) -> str:
+        """Sweep the keys after `after`. Return the first key that was listed, or ""."""
         prefix = keys.wal_node_prefix(self.node_id)
-        after = ""
+        first_found = ""
         while page := await self._client.list(prefix, after):
+            first_found = first_found or page[0].key
             after = page[-1].key
             obsolete = []
             for stat in page:
@@ -336,6 +356,7 @@ class SegmentStore:
                 if place is not None and stat.size > HEADER_BYTES and place[0] < below and place not in live:
                     obsolete.append(stat.key)
             await self._delete(obsolete)
+        return first_found
 
     async def _delete(self, obsolete: Sequence[str]) -> None:
         """Delete keys through one shared retry loop.
