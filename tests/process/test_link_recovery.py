@@ -153,7 +153,7 @@ def test_two_clusters_swap_roles_fail_over_and_swap_back(sites):
     assert east.write(b"1", b"2")
     east.commit(1)
 
-    settings = ("dr", "--source", east.broker.bootstrap, "--topics", "orders.*", "--groups", ".*")
+    settings = ("dr", "--source", east.broker.bootstrap, "--topics", "orders.*")
     assert "Would copy 1 topic with 1 partition" in west.link("check", *settings)
     assert west.broker.post("/v1/apply-links") == 403
     assert "Link dr copies orders" in west.link("create", *settings)
