@@ -49,7 +49,7 @@ Examples:
 @click.option(
     "--max-partitions", type=click.IntRange(0, COUNT_MAX), metavar="N", help="Limit for all matching topics together."
 )
-@click.option("--min-retention-ms", type=click.IntRange(1, COUNT_MAX), metavar="MS", help="Lowest retention.ms.")
+@click.option("--min-retention-ms", type=click.IntRange(1, COUNT_MAX), metavar="MS", help="Keep records this long.")
 @click.option("--max-retention-ms", type=click.IntRange(1, COUNT_MAX), metavar="MS", help="Highest retention.ms.")
 @click.option(
     "--max-retention-bytes",

@@ -85,6 +85,7 @@ from automq_broker.log import epochs
 from automq_broker.log.batch_validation import TimestampFault, lacks_max_timestamp
 from automq_broker.log.producer_budget import ProducerBudget
 from automq_broker.metadata.rows import PartitionRow
+from automq_broker.metadata.topic_policies import min_retention_ms
 from automq_broker.object_plans.log_cleaning_plan import CleaningConfig, CleaningPolicy
 from automq_broker.ports import Buffer, Metadata
 from automq_broker.wal import superblock as superblocks
@@ -737,7 +738,8 @@ class Engine:
         had_records = partition.stream_id not in self.open_partitions.compacted_while_empty
         topic = self.metadata.state.topic(partition.topic) if had_records else None
         is_deferred = topic is not None and self.recent_changes.compacted_from_ms(topic) is not None
-        return topic_policy(self.open_partitions, partition, is_deferred=is_deferred)
+        minimum_ms = min_retention_ms(self.metadata.state, partition.topic)
+        return topic_policy(self.open_partitions, partition, is_deferred=is_deferred, minimum_ms=minimum_ms)
 
     def _forced_cleaning_period_ms(self) -> int:
         """Return the time between forced passes. It leaves time for the passes, and for deleting what they replace."""

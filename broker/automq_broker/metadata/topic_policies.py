@@ -3,8 +3,8 @@
 All policies that match a topic apply; internal topics match none. A rule refuses only a change that creates a violation or
 makes it worse, so topics that are older than a policy stay usable. Refusals are ClientFault POLICY_VIOLATION.
 
-A size limit deletes records of any age. So under a minimum retention, a topic's retention.bytes must not be lower than the
-one that it would get without asking: the cluster's default, or a policy's maximum if that is lower.
+Retention and the log cleaner keep every record for `min_retention_ms`, whatever the configs say. The rules refuse the configs
+that this would plainly override: a lower retention.ms, and a retention.bytes below what the topic would get without asking.
 """
 
 import math
@@ -62,6 +62,13 @@ def matching(state: StateTables, name: str) -> list[TopicPolicy]:
     return [policy for prefix in filter(name.startswith, by_prefix) for policy in by_prefix[prefix]]
 
 
+def min_retention_ms(state: StateTables, name: str) -> int:
+    """Return the age below which no config may remove a topic's records, or 0."""
+    if MIN_RETENTIONS.resource not in state.config_rows:
+        return 0
+    return max((each.min_retention_ms or 0 for each in matching(state, name)), default=0)
+
+
 def all_policies(state: StateTables) -> list[TopicPolicy]:
     """Return all policies, sorted by prefix and owner."""
     return [policy for policies in _by_prefix(state).values() for policy in policies]
@@ -106,7 +113,7 @@ def configs_of_new_topic(state: StateTables, name: str, requested: Mapping[str, 
     for config, maximum in _lowest_maxima(policies, LIMITED_CONFIGS).items():
         if config not in configs and _size(_effective(state, configs, config)) > int(maximum):
             configs[config] = maximum
-    minimum = max((each.min_retention_ms or 0 for each in policies), default=0)
+    minimum = min_retention_ms(state, name)
     if minimum and RETENTION_MS not in configs and _size(_effective(state, configs, RETENTION_MS)) < minimum:
         configs[RETENTION_MS] = str(minimum)
     _check_configs(state, policies, name, configs, None)

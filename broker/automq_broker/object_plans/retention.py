@@ -37,6 +37,8 @@ class Limits:
     retention_bytes: int
     segment_ms: int
     segment_bytes: int
+    minimum_ms: int = 0
+    """The minimum retention of the topic's policies. Younger records stay, whichever limit they exceed."""
 
     @classmethod
     def of(cls, config: Callable[[str], str]) -> Self:
@@ -54,6 +56,13 @@ class Limits:
     def is_off(self) -> bool:
         """Whether nothing expires."""
         return self.retention_ms == self.retention_bytes == OFF
+
+    def with_minimum(self, minimum_ms: int) -> Self:
+        """Return these limits under a minimum retention. 0 means none."""
+        if not minimum_ms:
+            return self
+        retention_ms = OFF if self.retention_ms == OFF else max(self.retention_ms, minimum_ms)
+        return replace(self, retention_ms=retention_ms, minimum_ms=minimum_ms)
 
     def loosened(self, other: Self) -> Self:
         """Return limits that keep whatever these or the other limits keep."""
@@ -109,13 +118,13 @@ def judge(
             joined, first_ms = piece, piece.newest_ms
         segment = joined
         # The segment can only become larger and younger.
-        if not _is_old(segment, limits, now_ms) and segment.size_bytes > excess:
+        if not _is_expired(segment, limits, now_ms, excess):
             return _stays(segment, start, excess, limits)
     if segment is None:
         return RetentionResult(None, excess, None)
     if waiting and segment.size_bytes + waiting.size_bytes <= limits.segment_bytes:
         written = Piece(segment.end, segment.size_bytes + waiting.size_bytes, max(segment.newest_ms, waiting.newest_ms))
-        if not _is_old(written, limits, now_ms) and written.size_bytes > excess:
+        if not _is_expired(written, limits, now_ms, excess):
             return _stays(segment, start, excess, limits)
     return RetentionResult(segment.end, excess - segment.size_bytes, None)
 
@@ -128,9 +137,13 @@ def _joined(segment: Piece, piece: Piece, first_ms: int, limits: Limits) -> Piec
     return Piece(piece.end, size, max(segment.newest_ms, piece.newest_ms))
 
 
-def _is_old(segment: Piece, limits: Limits, now_ms: int) -> bool:
-    """Whether a segment has expired. A timestamp in the future keeps its segment and all later ones, as in Kafka."""
-    return limits.retention_ms != OFF and now_ms - segment.newest_ms > limits.retention_ms
+def _is_expired(segment: Piece, limits: Limits, now_ms: int, excess_bytes: int) -> bool:
+    """Whether a segment is too old, or lies beyond the size limit. A future timestamp does not age, as in Kafka."""
+    age_ms = now_ms - segment.newest_ms
+    if limits.minimum_ms and age_ms <= limits.minimum_ms:
+        return False
+    is_old = limits.retention_ms != OFF and age_ms > limits.retention_ms
+    return is_old or segment.size_bytes <= excess_bytes
 
 
 def _stays(segment: Piece, start: Offset | None, excess: int, limits: Limits) -> RetentionResult:

@@ -25,7 +25,7 @@ class WantedTopicPolicy(Question):
 
     prefix: PrefixField
     max_partitions: CountField | None = Field(default=None, description="For all matching topics together.")
-    min_retention_ms: PositiveField | None = Field(default=None, description="For retention.ms.")
+    min_retention_ms: PositiveField | None = Field(default=None, description="No config removes younger records.")
     max_retention_ms: PositiveField | None = Field(default=None, description="For retention.ms.")
     max_retention_bytes: PositiveField | None = Field(
         default=None, description="For retention.bytes, which applies to each partition."

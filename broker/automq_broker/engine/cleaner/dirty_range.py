@@ -44,8 +44,10 @@ All passes wait for the check, and thousands of partitions may open at once.
 """
 
 
-def topic_policy(open_partitions: OpenPartitions, partition: Partition, *, is_deferred: bool) -> CleaningPolicy:
-    """Return the cleaning policy from the topic's effective configs."""
+def topic_policy(
+    open_partitions: OpenPartitions, partition: Partition, *, is_deferred: bool, minimum_ms: int
+) -> CleaningPolicy:
+    """Return the cleaning policy from the topic's effective configs. Neither lag is below the minimum retention."""
 
     def value(name: str) -> str:
         return open_partitions.effective_config(partition, name)
@@ -58,8 +60,8 @@ def topic_policy(open_partitions: OpenPartitions, partition: Partition, *, is_de
     assert isinstance(ratio, float)
     return CleaningPolicy(
         min_cleanable_dirty_ratio=ratio,
-        min_compaction_lag_ms=int(value("min.compaction.lag.ms")),
-        max_compaction_lag_ms=int(value("max.compaction.lag.ms")),
+        min_compaction_lag_ms=max(int(value("min.compaction.lag.ms")), minimum_ms),
+        max_compaction_lag_ms=max(int(value("max.compaction.lag.ms")), minimum_ms),
         delete_retention_ms=int(value("delete.retention.ms")),
         segment_ms=int(value("segment.ms")),
         segment_bytes=int(value("segment.bytes")),

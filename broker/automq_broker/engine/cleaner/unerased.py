@@ -11,7 +11,10 @@ _LAST_DATE_MS: Final = 253_402_300_799_000
 
 def within_min_lag(topic: str) -> str:
     """Return the problem of a topic whose newest records must not be compacted yet."""
-    return f"{topic} may keep replaced values and tombstones for min.compaction.lag.ms; wait, or lower that config"
+    return (
+        f"{topic} may keep replaced values and tombstones for min.compaction.lag.ms, or for a policy's minimum "
+        "retention; wait, or lower that time"
+    )
 
 
 def newly_compacted(topic: str) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from automq_broker.kernel.ids import StreamId
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.rows import TopicRow
+from automq_broker.metadata.topic_policies import min_retention_ms
 from automq_broker.object_plans.retention import Limits
 from automq_broker.ports import Metadata
 
@@ -68,7 +69,8 @@ class CompactedTopics:
         topic = self._metadata.state.stored_topic(topic_id)
         if topic is None or topic.is_internal or self._config_of(topic, "cleanup.policy") != "delete":
             return None
-        return Limits.of(lambda name: self._config_of(topic, name))
+        minimum_ms = min_retention_ms(self._metadata.state, topic.name)
+        return Limits.of(lambda name: self._config_of(topic, name)).with_minimum(minimum_ms)
 
     def _is_compacted(self, topic: TopicRow) -> bool:
         return not topic.is_internal and "compact" in self._config_of(topic, "cleanup.policy").split(",")

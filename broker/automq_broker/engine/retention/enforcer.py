@@ -28,7 +28,7 @@ from automq_broker.engine.retention.recent_changes import RecentChanges
 from automq_broker.engine.upload.uploader import Uploader
 from automq_broker.kernel.errors import ClientFault, Corrupt, NotMine, Refused, Retry
 from automq_broker.kernel.ids import ObjectId, Offset, StreamId
-from automq_broker.metadata import hidden
+from automq_broker.metadata import hidden, topic_policies
 from automq_broker.metadata.commands import CATCH_UP, AdvanceStart
 from automq_broker.object_plans.metadata_views import RangeView, is_cleaned_out
 from automq_broker.object_plans.retention import OFF, Limits, PendingRecords, Piece, RetentionResult, judge
@@ -197,11 +197,14 @@ class Retention:
         limits = Limits.of(partial(self._open_partitions.effective_config, partition))
         if limits.is_off:
             return []
+        minimum_ms = topic_policies.min_retention_ms(self._metadata.state, topic.name)
+        limits = limits.with_minimum(minimum_ms)
         if (tightening := self._changes.tightening(topic)) is None:
             return [_Rule(limits)]
-        return [
-            each for each in (_Rule(tightening.former), _Rule(limits, tightening.until_ms)) if not each.limits.is_off
-        ]
+        hiding = _Rule(limits, tightening.until_ms)
+        if tightening.former.is_off:
+            return [hiding]
+        return [_Rule(tightening.former.with_minimum(minimum_ms)), hiding]
 
     def _needs_index(self, partition: Partition, first: RangeView, rule: _Rule, verdict: RetentionResult) -> bool:
         """Whether the first segments of a range may be expired although the rest is not, so that its index is worth

@@ -17,7 +17,7 @@ from automq_broker.contract.offset_gaps import distance
 from automq_broker.engine.remote.reader import ColdReader
 from automq_broker.kernel.errors import Corrupt, Refused
 from automq_broker.kernel.ids import Offset, StreamId
-from automq_broker.metadata import hidden, links, offset_gaps
+from automq_broker.metadata import hidden, links, offset_gaps, topic_policies
 from automq_broker.metadata.rows import TopicRow
 from automq_broker.object_plans.metadata_views import RangeView, is_cleaned_out
 from automq_broker.object_plans.retention import Limits, Piece, judge
@@ -61,7 +61,8 @@ class ExpiryForecast:
                 continue
             policy = self._config_of(topic, "cleanup.policy").split(",")
             found[name] = TopicExpiry(topic=name, records=0, is_compacted="compact" in policy)
-            limits = Limits.of(partial(self._config_of, topic))
+            minimum_ms = topic_policies.min_retention_ms(self._metadata.state, name)
+            limits = Limits.of(partial(self._config_of, topic)).with_minimum(minimum_ms)
             if not limits.is_off:
                 streams += ((name, each.stream_id, limits) for each in topic.partitions)
         for first in range(0, len(streams), _READS_AT_ONCE):
