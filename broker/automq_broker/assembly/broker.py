@@ -44,11 +44,12 @@ from automq_broker.assembly.handlers import build_coordinators, build_services, 
 from automq_broker.assembly.inter_broker import InterBroker, cluster_config
 from automq_broker.assembly.link_control import build_link_control
 from automq_broker.assembly.linking import build_linked_groups, build_linking
-from automq_broker.assembly.listeners import client_listeners, endpoints, limits
+from automq_broker.assembly.listeners import client_listeners, endpoints, limits, would_expose_copies
 from automq_broker.assembly.log_settings import topic_settings
 from automq_broker.assembly.own_relay import relay_endpoints, relay_watcher
 from automq_broker.assembly.point_cut import build_cut
 from automq_broker.assembly.points import build_points
+from automq_broker.assembly.rescued_levels import confirm_rescued_levels
 from automq_broker.assembly.second_broker import await_second_broker, end_wait_for_second_broker
 from automq_broker.assembly.security import follow_quotas, login_workers
 from automq_broker.assembly.shares import build_shares, dead_letter_policy
@@ -237,6 +238,7 @@ class Broker:
         check_known(self.control.state)
         await recognize_wal(self._device, self.control.state, self._settings, is_adopter=False)
         await raise_required(self.control)
+        await confirm_rescued_levels(self.control, would_expose_copies=would_expose_copies(self._settings))
         self._configs = LiveConfigs(self._settings, self.control)
         self._configs.follow(lambda settings: set_level(settings.node.log_level))
         self._configs.follow(lambda settings: self.server.limit_connections(limits(settings)))

@@ -135,13 +135,9 @@ def of_new_cluster() -> ConfigsChanged:
     return FEATURE_LEVELS.record({**{name: feature.highest for name, feature in FEATURES.items()}, _EPOCH: 1})
 
 
-def of_rebuilt_cluster() -> ConfigsChanged:
-    """Return the record with the levels of a cluster whose own were lost with its metadata.
-
-    Earlier releases support them too.
-    """
-    levels = {TRANSACTION_VERSION: 2, GROUP_VERSION: 1, SHARE_VERSION: 1, STREAMS_VERSION: 1}
-    return FEATURE_LEVELS.record({**levels, _EPOCH: 1})
+def without_copies(state: StateTables) -> SetConfigs:
+    """Return the command that takes back second copies and undo. SAFETY: no broker may have served with them."""
+    return FEATURE_LEVELS.command({durability.FEATURE: FEATURES[durability.FEATURE].first, _EPOCH: epoch(state) + 1})
 
 
 def raising_required(state: StateTables) -> SetConfigs | None:

@@ -241,6 +241,9 @@ PERMANENT_DRAINS: Final = _declare("permanent-drains", key=INTEGER, value=_UUID)
 AWAITED_BROKERS: Final = _declare("awaited-brokers", key=TEXT, value=NOTHING)
 """Not empty while the only registered broker knows that more are desired. See `assembly.second_broker`."""
 
+GUESSED_LEVELS: Final = _declare("guessed-levels", key=TEXT, value=NOTHING)
+"""The features whose level a rescue has guessed, until a broker starts. See `assembly.rescued_levels`."""
+
 OUTAGES: Final = _declare("outages", key=INTEGER, value=json_of(Outage, cached=256))
 """The current outage of each broker, by node id. See `control.failovers`."""
 

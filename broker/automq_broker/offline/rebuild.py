@@ -13,6 +13,7 @@ from itertools import count
 from random import Random
 
 from automq_broker.bucket_client.checksum_retry import read_intact
+from automq_broker.contract.durability import FEATURE
 from automq_broker.contract.offset_gaps import GAP_OFFSETS
 from automq_broker.controller.config import ELECTION_S, ControllerConfig
 from automq_broker.controller.log.head_store import ConfirmedHead, HeadConflict, HeadStore
@@ -173,8 +174,9 @@ async def build(bucket: Bucket, plan: RescuePlan, filled: list[_Filled], now_ms:
         trash={topic.topic_id: topic.trashed for topic in plan.topics if topic.trashed is not None},
         keeps=plan.older,
     )
-    if plan.has_new_levels:
-        state.replay(features.of_rebuilt_cluster())
+    if plan.older is None:
+        state.replay(features.of_new_cluster())
+        state.replay(keyspaces.GUESSED_LEVELS.record({FEATURE: None}))
     state.replay(features.required_record(state))
     keep_points(state, plan.points, now_ms)
     for default in durability.kept_default(plan.older) if plan.older else ():

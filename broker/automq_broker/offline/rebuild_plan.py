@@ -96,8 +96,6 @@ class RescuePlan:
     last_epoch: int
     next_stream_id: int
     next_object_id: int
-    has_new_levels: bool = False
-    """Whether features get the levels of a new cluster. Otherwise no coordinator would end the open transactions."""
     points: Sequence[FoundPoint] = ()
 
     def places(self) -> dict[StreamId, tuple[PlannedTopic, int]]:

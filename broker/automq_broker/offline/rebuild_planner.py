@@ -121,10 +121,7 @@ class _Planner:
             for partition, stream_id in topic.streams.items()
         }
         used = {piece.object_id for stream in streams.values() for piece in stream.ranges}
-        names = {topic.name for topic in self._topics.values()}
-        had_features = not names.isdisjoint((TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC))
-        has_new_levels = self._older is None and (self._survey.is_newborn or had_features)
-        self._note_unknowns(has_new_levels=has_new_levels)
+        self._note_unknowns()
         self._note_owners(streams.values())
         self._note_displaced()
         return RescuePlan(
@@ -140,7 +137,6 @@ class _Planner:
             last_epoch=self._last_epoch() + EPOCH_MARGIN,
             next_stream_id=self._fresh_stream_id,
             next_object_id=self._next_object_id() + ID_MARGIN,
-            has_new_levels=has_new_levels,
             points=self._survey.points,
         )
 
@@ -431,7 +427,7 @@ class _Planner:
                 "once on an empty log, and stop it when the others serve"
             )
 
-    def _note_unknowns(self, *, has_new_levels: bool) -> None:
+    def _note_unknowns(self) -> None:
         if self._topics:
             self._notes.append(f"retention and compaction are on hold: check the configs, then run `{RELEASE_COMMAND}`")
         if count := len(self._survey.points):
@@ -446,17 +442,14 @@ class _Planner:
             self._notes += [
                 "objects do not know configs of topics, brokers and groups, ACLs, credentials and quotas: set them again",
                 f"objects do not know durabilities: with two pools, set {DEFAULT_CONFIG} and those of topics again",
-                "objects do not know replication factors: for second copies, run `automq cluster finish-upgrade`, and "
+                "objects do not know replication factors: for second copies, "
                 "set min.insync.replicas=2 or automq.durability=regional on those topics",
                 "objects do not know deletion protection, topic policies and the trash's retention: set them again",
                 "objects do not know trims: records that retention or DeleteRecords had removed may be back",
                 "objects do not know deletions: topics that were in the trash or deleted in the last minutes may be back",
                 "objects do not know empty partitions: compare the number of partitions of each topic",
-                "objects do not know feature levels: transactions and all group types are on, since this cluster had "
-                "transactions or share groups; raise metadata.version and share.version again if they were higher"
-                if has_new_levels
-                else "objects do not know feature levels: transactions and the newer group protocols are off until "
-                "`automq cluster finish-upgrade`",
+                "objects do not know feature levels: all are at their highest, so only brokers of this release start, "
+                "and internal and new topics get second copies, which `automq cost` prices",
             ]
         self._notes.append(
             "nodes, their volumes and leases are forgotten: each broker registers again at its next start"

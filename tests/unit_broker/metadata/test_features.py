@@ -152,11 +152,10 @@ async def asked_of(member: Any, message: Any, version: int, *, would_expose_copi
 
 
 def test_only_a_new_cluster_starts_at_the_highest_levels():
-    new, rebuilt, older = State("new"), State("rebuilt"), MetaWorld(nodes=2).state
+    new, older = State("new"), MetaWorld(nodes=2).state
     new.replay(features.of_new_cluster())
-    rebuilt.replay(features.of_rebuilt_cluster())
-    levels = [features.finalized(state) for state in (new, rebuilt, older)]
-    assert [(each["metadata.version"], each["share.version"]) for each in levels] == [(33, 2), (30, 1), (30, 0)]
+    levels = [features.finalized(state) for state in (new, older)]
+    assert [(each["metadata.version"], each["share.version"]) for each in levels] == [(33, 2), (30, 0)]
     upgrade = Update("metadata.version", 33, Direction.UPGRADE)
     assert refusal(older, upgrade, {1: {"metadata.version": (7, 30)}}).endswith("only supports versions 7-30")
     assert features.change(new, [Update("metadata.version", 30, Direction.SAFE_DOWNGRADE)], 0, {}) is not None

@@ -89,6 +89,7 @@ STORED = {
     ),
     "permanent-drains": (keyspaces.PERMANENT_DRAINS, {3: UUID(int=7)}, {"3": "00000000-0000-0000-0000-000000000007"}),
     "awaited-brokers": (keyspaces.AWAITED_BROKERS, {"second": None}, {"second": ""}),
+    "guessed-levels": (keyspaces.GUESSED_LEVELS, {"durability.version": None}, {"durability.version": ""}),
     "outages": (
         keyspaces.OUTAGES,
         {3: keyspaces.Outage(broker_epoch=7, began_ms=5, cause="silent", partitions=4, has_takeover=True)},

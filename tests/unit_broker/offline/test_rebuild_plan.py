@@ -3,9 +3,11 @@
 import asyncio
 from dataclasses import replace
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from automq_broker.assembly.rescued_levels import confirm_rescued_levels
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
 from automq_broker.kernel.ids import NodeId
 from automq_broker.metadata import features
@@ -48,19 +50,33 @@ KILLED_AT_ITS_BIRTH = SeenHead(etag="", head=None, error="0 bytes")
 
 
 @pytest.mark.parametrize(
-    ("found", "level"),
-    [
-        ({"objects": one_object(TRANSACTIONS_TOPIC)}, 2),
-        ({"objects": one_object("orders")}, 0),
-        ({"head": KILLED_AT_ITS_BIRTH}, 2),
-    ],
+    "found",
+    [{"objects": one_object(TRANSACTIONS_TOPIC)}, {"objects": one_object("orders")}, {"head": KILLED_AT_ITS_BIRTH}],
 )
-def test_a_cluster_that_had_transactions_still_ends_them(found: dict[str, Any], level: int) -> None:
-    """Otherwise producers would be rejected, and consumers would stall at the open transactions."""
+def test_a_cluster_without_surviving_metadata_gets_the_highest_levels(found: dict[str, Any]) -> None:
+    """Otherwise consumers would stall at the open transactions, and no mistake could be undone."""
     plan = planned(**found)
     assert {len(each.streams) for each in plan.topics if each.is_internal} <= {50}
     _, state = asyncio.run(carry_out(MemoryBucket(), plan, None, rng=Random(1), now_ms=1))
-    assert features.transaction_version(state) == level
+    assert features.available(state) == {}
+
+
+@pytest.mark.parametrize("is_plaintext", [False, True])
+def test_the_first_broker_takes_back_copies_that_it_would_send_in_plaintext(is_plaintext: bool) -> None:
+    async def scenario() -> None:
+        _, state = await carry_out(MemoryBucket(), planned(objects=one_object("a")), None, rng=Random(1), now_ms=1)
+
+        async def submit(command: Any) -> None:
+            for record in state.decide(command).records:
+                state.replay(record)
+
+        metadata: Any = SimpleNamespace(state=state, submit=submit)
+        await confirm_rescued_levels(metadata, would_expose_copies=is_plaintext)
+        assert list(features.available(state)) == ["durability.version"] * is_plaintext
+        await confirm_rescued_levels(metadata, would_expose_copies=True)  # the level is in use by now
+        assert features.has_copies(state) != is_plaintext
+
+    asyncio.run(scenario())
 
 
 def test_a_cluster_that_had_share_groups_still_serves_them() -> None:

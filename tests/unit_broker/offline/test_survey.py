@@ -93,7 +93,7 @@ def test_deltas_are_ignored_without_their_base() -> None:
     remains = HeadlessCluster([TRANSACTIONS_TOPIC, "b"])
     del remains.store.objects[remains.deltas[0]]
     plan = remains.planned()
-    assert (plan.source, plan.has_new_levels) == ("objects alone", True)
+    assert (plan.source, plan.older) == ("objects alone", None)
 
 
 # Tests which metadata the rescue survey recovers when the head is unreadable.
