@@ -5,6 +5,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -16,6 +17,9 @@ from automq_broker.contract.tables import ANY_NAMESPACE, LOCAL_CATALOG, LOCAL_WA
 from automq_broker.kernel.errors import Refused
 from automq_broker.tables import CaughtUp
 from automq_broker.tables.errors import HaltedError, UnavailableError
+
+if TYPE_CHECKING:
+    from automq_broker.tables.iceberg.position import Source
 
 
 @click.command(
@@ -29,9 +33,10 @@ Examples:
 @click.argument("topic")
 @click.option(
     "--to",
-    type=click.Choice(["earliest", "latest"]),
+    type=click.Choice(["nearest", "earliest", "latest"]),
     allow_from_autoenv=False,
-    help="Move every partition to its start, which can add rows twice, or to its end, which can skip records.",
+    help="Keep the table's offsets where they exist, or move every partition to its start, which can add rows twice, "
+    "or to its end, which can skip records.",
 )
 @click.option("--yes", is_flag=True, allow_from_autoenv=False, help="Do not ask for confirmation.")
 @cluster_options
@@ -41,9 +46,10 @@ def reset(
 ) -> None:
     """Let a table continue at offsets that its topic has.
 
-    Use it after retention or compaction has passed the table, or after its topic was recreated. The table keeps its
-    rows. Each partition continues at the nearest offset that exists, and a recreated topic is read from its start. Give
-    the catalog and namespace options of the worker, which may keep running.
+    Use it after retention or compaction has passed the table, after a restore, or after its topic was recreated.
+    The table keeps its rows. Each partition continues at the nearest offset that exists, and a recreated topic is read
+    from its start. If the topic may or may not have the table's records at the same offsets, the command needs --to.
+    Give the catalog and namespace options of the worker, which may keep running.
     """
     require_extra()
     if not catalog.uri:
@@ -82,18 +88,21 @@ def _reset(
     with contextlib.closing(open_catalog(options.load())) as catalog:
         try:
             stored = writer.stored_position(catalog, name)
-            if stored is None and to is None:
+            if stored is None and to in (None, "nearest"):
                 raise Refused(f"the catalog has no table {job.table}; check --catalog and --namespace")
         except HaltedError as error:
-            if to is None:
-                raise Refused(f"{error} (the position is unknown, so a reset needs --to)") from error
+            if to in (None, "nearest"):
+                raise Refused(f"{error} (the position is unknown, so a reset needs --to earliest or latest)") from error
             stored = None
         if stored is not None and stored.source.topic != topic:
             raise Refused(
                 f"{job.table} is the table of the topic {stored.source.topic}; give {topic} another with {NAME}"
             )
         is_same_topic = stored is not None and stored.source == source
-        before = stored.offsets if stored is not None and is_same_topic else {}
+        if stored is not None and to is None and not is_same_topic:
+            to = default_target(stored.source, source, has_gaps=any(client.gaps(topic).values()))
+        keeps_offsets = is_same_topic or to == "nearest"
+        before = stored.offsets if stored is not None and keeps_offsets else {}
         starts = client.start_offsets(topic, described.leaders)
         ends = client.end_offsets(topic, described.leaders, stable=True)
         after = {"earliest": starts, "latest": ends}.get(to or "") or nearest_offsets(before, starts, ends)
@@ -105,7 +114,7 @@ def _reset(
             return
         if changed:
             print_table("", ("partition ", "position ", "new position "), changed)
-        action = "move the position of" if is_same_topic else f"add the records of the current topic {topic} to"
+        action = "move the position of" if keeps_offsets else f"add the records of the current topic {topic} to"
         if job.config.is_upsert:
             click.echo(f"The rows of keys whose tombstones it has missed stay in the table. A new {NAME} avoids that.")
         confirm(f"{action} {job.table}", yes)
@@ -113,6 +122,21 @@ def _reset(
             raise Refused(f"{job.table} has advanced meanwhile, so nothing was changed")
         writer.reset(catalog, name, source, after, now if job.config.is_upsert else None)
     click.echo(f"{job.table} is reset. A halted table resumes within 30 s.")
+
+
+def default_target(former: "Source", present: "Source", *, has_gaps: bool) -> str:
+    """Return where a table that was filled from another topic or cluster continues. Raises Refused if that is unclear.
+
+    A restore, an import and a failover keep the offsets of the old records. Their gap keeps new records from reusing any.
+    """
+    if former.topic_id == present.topic_id and has_gaps:  # restored
+        return "nearest"
+    if former.cluster_id == present.cluster_id and not has_gaps:  # recreated
+        return "earliest"
+    raise Refused(
+        f"the table was filled from another topic named {present.topic}. If this one has those records at the same "
+        "offsets, as after a failover or an import, add `--to nearest`. If it has other records, add `--to earliest`"
+    )
 
 
 def nearest_offsets(position: Mapping[int, int], starts: Mapping[int, int], ends: Mapping[int, int]) -> dict[int, int]:

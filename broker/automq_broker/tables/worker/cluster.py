@@ -139,6 +139,10 @@ class Cluster:
         """Return the offset gaps by partition, if one may lie between these offsets."""
         if not any(offset_gaps.may_have_gap(starts.get(number, 0), end) for number, end in ends.items()):
             return {}
+        return self.gaps(topic)
+
+    def gaps(self, topic: str) -> dict[int, offset_gaps.Gaps]:
+        """Return all offset gaps of a topic by partition."""
         resource = ConfigResource(ConfigResource.Type.TOPIC, offset_gaps.PREFIX + topic)
         with self._failing_as(f"ask which offsets {topic} has skipped"):
             future = self._admin.describe_configs([resource], request_timeout=TIMEOUT_S)[resource]
