@@ -17,6 +17,15 @@ AVRO_PARENT: Final = b"automq.avro.parent"
 KEY_COLUMN: Final = "_key"
 """The column of an upsert table that identifies a row."""
 
+KEY_SEPARATOR: Final = b"\0"
+"""If a key's fields as JSON could be another key's too, `_key` has them, this byte, and the key without its schema id.
+
+Rows that release 0.5.0 wrote have only the fields.
+"""
+
+SCHEMA_ID_BYTES: Final = 5
+"""The length of the prefix that names a key's schema."""
+
 CHANGE_COLUMN: Final = "_change"
 """The last column of the rows for an upsert table, which is not stored. It is a struct with these fields:
 

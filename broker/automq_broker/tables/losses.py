@@ -12,12 +12,30 @@ from contextvars import ContextVar
 from typing import Final
 
 _found: Final[ContextVar[set[int] | None]] = ContextVar("losses", default=None)
+_counts_ambiguity: Final[ContextVar[bool]] = ContextVar("counts ambiguity", default=False)
 
 
 def note(indexes: Iterable[int]) -> None:
     """Record that the values at these indexes lose something. Outside `collected`, this has no effect."""
     if (found := _found.get()) is not None:
         found.update(indexes)
+
+
+def note_ambiguous(indexes: Iterable[int]) -> None:
+    """Record that the values at these indexes convert to the same as others do. This counts only inside `of_keys`."""
+    if _counts_ambiguity.get():
+        note(indexes)
+
+
+@contextmanager
+def of_keys() -> Iterator[set[int]]:
+    """As `collected`, for values that must stay distinct."""
+    token = _counts_ambiguity.set(True)
+    try:
+        with collected() as found:
+            yield found
+    finally:
+        _counts_ambiguity.reset(token)
 
 
 @contextmanager

@@ -2,6 +2,9 @@
 
 There is no index, so nothing needs recovery after a crash, and other programs may rewrite the files. The time of a scan
 grows with the table, and its memory with the number of keys.
+
+A row of release 0.5.0 may lack the second part of its identity (`KEY_SEPARATOR`). A scan for such keys therefore also reads
+the key of each row's record.
 """
 
 from collections import defaultdict
@@ -13,7 +16,7 @@ from pyiceberg.manifest import DataFile, DataFileContent
 from pyiceberg.schema import Schema
 from pyiceberg.table.snapshots import Snapshot, ancestors_of
 
-from automq_broker.tables import KEY_COLUMN
+from automq_broker.tables import KEY_COLUMN, KEY_SEPARATOR, SCHEMA_ID_BYTES
 from automq_broker.tables.errors import HaltedError
 from automq_broker.tables.iceberg.data_files import read_rows
 from automq_broker.tables.iceberg.deletes import read_deletes
@@ -21,6 +24,7 @@ from automq_broker.tables.iceberg.table import OwnedTable
 
 _RECORD = pa.struct([("partition", pa.int32()), ("offset", pa.int64()), ("timestamp", pa.timestamp("us", "UTC"))])
 _COLUMNS = (KEY_COLUMN, *(f"_kafka.{field.name}" for field in _RECORD))
+_RECORD_KEY = "_kafka.key"
 _MATCHES = pa.schema(
     [
         ("id", pa.int32()),
@@ -85,8 +89,10 @@ class KeyScan:
 
     def _matches(self, keys: pa.Array, numbers: Sequence[int]) -> pa.Table:
         found, waiting, size = [_MATCHES.empty_table()], [], 0
+        has_two_parts = pc.and_(pc.starts_with(keys, "{"), pc.match_substring(keys, b"}" + KEY_SEPARATOR))
+        names = (*_COLUMNS, _RECORD_KEY) if has_two_parts.true_count else _COLUMNS
         for number in numbers if len(keys) else ():
-            for rows in self._keys_of(number):
+            for rows in self._keys_of(number, names):
                 waiting.append(rows)
                 size += rows.nbytes
                 if size >= _LOOKUP_BYTES:
@@ -94,10 +100,10 @@ class KeyScan:
                     waiting, size = [], 0
         return pa.concat_tables([*found, _look_up(waiting, keys)] if waiting else found)
 
-    def _keys_of(self, number: int) -> Iterator[pa.Table]:
+    def _keys_of(self, number: int, names: Sequence[str]) -> Iterator[pa.Table]:
         file, start = self.files[number], 0
         known = set(self._schema.column_names)
-        for rows in read_rows(self._table.warehouse, file, self._schema, [each for each in _COLUMNS if each in known]):
+        for rows in read_rows(self._table.warehouse, file, self._schema, [each for each in names if each in known]):
             if not {KEY_COLUMN, "_kafka"}.issubset(rows.column_names):
                 raise HaltedError(
                     f"the file {file.file_path} lacks the column {KEY_COLUMN} or _kafka, by which an upsert table finds its "
@@ -112,11 +118,25 @@ class KeyScan:
                 "offset": offsets,
                 "timestamp": timestamps.cast(pa.int64()).fill_null(0),
             }
+            if _RECORD_KEY in names:
+                columns["completed"] = _completed(columns["id"], rows["_kafka"])
             yield pa.table(columns)
             start += len(rows)
+
+
+def _completed(identities: pa.Array, records: pa.Array) -> pa.Array:
+    """Return the rows' identities with the second part that their records' keys would give them."""
+    if records.type.get_field_index("key") < 0:  # another program has dropped the field
+        return pa.nulls(len(records), pa.binary())
+    keys = pc.struct_field(records, "key").cast(pa.binary())
+    without_ids = pc.binary_replace_slice(keys, 0, SCHEMA_ID_BYTES, "")
+    return pc.binary_join_element_wise(identities, without_ids, pa.scalar(KEY_SEPARATOR))
 
 
 def _look_up(parts: list[pa.Table], keys: pa.Array) -> pa.Table:
     rows = pa.concat_tables(parts)
     ids = pc.index_in(rows["id"], keys)
+    if "completed" in rows.column_names:
+        ids = pc.coalesce(pc.index_in(rows["completed"], keys, skip_nulls=True), ids)
+        rows = rows.drop_columns("completed")
     return rows.set_column(0, "id", ids).filter(ids.is_valid()).combine_chunks()

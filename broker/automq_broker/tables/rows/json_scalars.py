@@ -1,5 +1,6 @@
 """The columns of single JSON values. Arrow would convert a value of another type silently, for example 1.5 to 1."""
 
+import json
 import math
 from base64 import b64decode
 from collections.abc import Callable, Sequence
@@ -10,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 
+from automq_broker.tables import losses
 from automq_broker.tables.rows import columns
 from automq_broker.tables.rows.columns import Build
 from automq_broker.tables.rows.decimals import DecimalType
@@ -54,8 +56,22 @@ def strings(values: Sequence[Any]) -> Any:
 
 def texts(values: Sequence[Any]) -> Any:
     """Return strings as they are, and other values as JSON."""
+    note_lookalikes(values)
     encode = columns.encode_json
     return pa.array([each if each is None or type(each) is str else encode(each) for each in values], pa.string())
+
+
+def note_lookalikes(values: Sequence[Any]) -> None:
+    """Note the strings that are also the text of another value, as "1" is."""
+    losses.note_ambiguous(at for at, each in enumerate(values) if type(each) is str and _is_json(each))
+
+
+def _is_json(text: str) -> bool:
+    try:
+        json.loads(text)
+    except (ValueError, RecursionError):
+        return False
+    return True
 
 
 def exact_text(number: float) -> str:

@@ -90,7 +90,9 @@ class JsonColumns:
 
     def read_whole(self, payloads: Sequence[bytes]) -> Any:
         """Return each document as it is written, and a string without its quotes."""
-        pairs = zip(*parse_json(payloads), strict=True)
+        documents, texts = parse_json(payloads)
+        json_scalars.note_lookalikes(documents)
+        pairs = zip(documents, texts, strict=True)
         return columns.value_struct(
             pa.array([each if type(each) is str else text for each, text in pairs], pa.string())
         )

@@ -9,6 +9,7 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from automq_broker.tables import KEY_SEPARATOR, SCHEMA_ID_BYTES, losses
 from automq_broker.tables.rows.readers import Reader
 from automq_broker.tables.rows.registry_readers import RegistryReaders
 
@@ -36,7 +37,8 @@ class Keys:
 
     A key's schema can change while the row stays the same, so it must not count. Of a key in Kafka Connect's JSON envelope,
     only the payload counts. A key with a schema id counts as the JSON of its fields, if `readers` are given and their subject
-    exists: a binary number can look like a schema id. Any other key counts as it is.
+    exists: a binary number can look like a schema id. If the fields lose something, such as digits below a microsecond, the
+    key's bytes count too (`KEY_SEPARATOR`). Any other key counts as it is.
     """
 
     def __init__(self, readers: RegistryReaders | None) -> None:
@@ -72,19 +74,27 @@ def _decoded(readers: RegistryReaders, keys: list[bytes | None]) -> list[bytes |
             reader, payload = readers.by_id(key, None)
             if not isinstance(reader, str):
                 groups[reader][key] = payload
-    texts: dict[bytes | None, bytes] = {}
+    texts: dict[bytes, bytes] = {}
     for reader, payloads in groups.items():
         try:
-            texts.update(zip(payloads, _as_json(reader, list(payloads.values())), strict=True))
+            texts.update(_as_json(reader, payloads))
         except _UNDECODABLE:
             for key, payload in payloads.items():
                 with suppress(*_UNDECODABLE):
-                    (texts[key],) = _as_json(reader, [payload])
-    return [texts.get(key, key) for key in keys]
+                    texts.update(_as_json(reader, {key: payload}))
+    return [key and texts.get(key, key) for key in keys]
 
 
-def _as_json(reader: Reader, payloads: list[bytes]) -> list[bytes]:
-    return [_encode(fields).encode() for fields in reader.read(payloads).to_pylist()]
+def _as_json(reader: Reader, payloads: dict[bytes, bytes]) -> dict[bytes, bytes]:
+    """Return the identity of each key, given the payload of each."""
+    with losses.of_keys() as inexact:
+        rows = reader.read(list(payloads.values())).to_pylist()
+    identities = {}
+    for index, (key, fields) in enumerate(zip(payloads, rows, strict=True)):
+        identities[key] = _encode(fields).encode()
+        if index in inexact:
+            identities[key] += KEY_SEPARATOR + key[SCHEMA_ID_BYTES:]
+    return identities
 
 
 def _envelope_prefix(key: bytes) -> bytes | None:
