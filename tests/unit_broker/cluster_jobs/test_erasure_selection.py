@@ -12,7 +12,7 @@ from automq_broker.wire.apis.k20013_erase_step import EraseStepRequest
 from fakes.virtual_time import LoopClock
 from unit_broker.cluster_jobs.erasure_support import erase, keys_with
 from unit_broker.engine.cleaner.cleaner_support import opened, put, read, upload
-from unit_broker.engine.retention.test_undelete import configure, delete_records, play, undelete
+from unit_broker.engine.retention.undelete_support import configure, delete_records, play, undelete
 
 CLEAN_OF_0_5_0 = 1
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from automq_broker.metadata.keyspaces import MIN_RETENTIONS, TOPIC_POLICIES, TopicLimits
 from unit_broker.engine.cleaner.cleaner_support import SMALL, opened, put, read, upload
-from unit_broker.engine.retention.test_undelete import TRASH_S, configure, filled, play
+from unit_broker.engine.retention.undelete_support import TRASH_S, configure, filled, play
 
 MINIMUM_S = 200
 
