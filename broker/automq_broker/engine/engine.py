@@ -119,6 +119,7 @@ class Engine:
     def __post_init__(self) -> None:
         self.metadata.subscribe(self.changes.notify)
         self.open_partitions.on_opened(self._opened, also_withdrawn=True)
+        self.open_partitions.on_opened(self.rewinds.opened)
 
     @cached_property
     def changes(self) -> ChangeNotifier:

@@ -45,6 +45,9 @@ RESTORED_EPOCH_CONFIG: Final = "automq.restored.epoch"
 SKIPPED_EPOCHS_CONFIG: Final = "automq.skipped.epochs"
 """The hidden config with the ranges of leader epochs that a topic has left to other topics with its name."""
 
+REPLACED_CONFIG: Final = "automq.replaced.topics"
+"""The hidden config with the time of a restore, and the ids of the topics that had the name meanwhile."""
+
 RENAMED_AT_CONFIG: Final = "automq.renamed.at"
 """The hidden config with the partitions' end offsets when the topic was restored under another name."""
 
@@ -68,6 +71,7 @@ _HIDDEN_CONFIGS: Final = (
     RESTORED_EPOCH_CONFIG,
     SKIPPED_EPOCHS_CONFIG,
     RENAMED_AT_CONFIG,
+    REPLACED_CONFIG,
 )
 _TRASH_NAME_INFIX: Final = ":deleted:"
 

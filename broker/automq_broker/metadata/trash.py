@@ -26,6 +26,7 @@ from automq_broker.metadata.rows import (
     LINK_CONFIG,
     NO_NODE,
     RENAMED_AT_CONFIG,
+    REPLACED_CONFIG,
     RESTORED_EPOCH_CONFIG,
     SKIPPED_EPOCHS_CONFIG,
     ResourceType,
@@ -49,6 +50,7 @@ _TOPIC_COST, _STREAMS_PER_STEP = 10, 100
 _EPOCHS_LEFT_TO_TRASHED: Final = 10
 """A trashed partition gets further leader epochs if its broker restarts before it is settled."""
 _SKIPPED_RANGES_MAX: Final = 16
+_REPLACED_MAX: Final = 16
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -278,6 +280,26 @@ def epochs_of_restored_topic(state: StateTables, topic: Topic, name: str) -> dic
     unused = max(state.streams[stream_id].epoch for stream_id in topic.streams) + 1
     skipped = range(unused, _above(state, known) + EPOCHS_LEFT_TO_PURGED)
     return _skipping(state.configs(ResourceType.TOPIC, topic.name), skipped)
+
+
+def replaced_by_restore(state: StateTables, command: RestoreTopic) -> dict[str, str]:
+    """Return the hidden config that lists the topics which have had a restored topic's name since its deletion."""
+    trashed = namesakes(state, command.name)
+    later = list(trashed[trashed.index(command.topic_id) + 1 :]) if command.topic_id in trashed else []
+    if command.name in state.topic_ids:
+        later.append(state.topic_ids[command.name])
+    words = [command.now_ms, *later[-_REPLACED_MAX:]]
+    return {REPLACED_CONFIG: " ".join(map(str, words))} if later else {}
+
+
+def replaced_topics(state: StateTables, name: str) -> list[Topic]:
+    """Return the topics of `replaced_by_restore` that are not purged, as long as the hold of that restore lasts."""
+    configs = state.configs(ResourceType.TOPIC, name)
+    restored_ms, _, ids = configs.get(REPLACED_CONFIG, "").partition(" ")
+    if restored_ms != configs.get(HOLD_CONFIG):
+        return []
+    current = (current_id(state, UUID(each)) for each in ids.split())
+    return [state.stored_topics[each] for each in current if each is not None]
 
 
 def _above(state: StateTables, topics: Iterable[Topic]) -> int:

@@ -20,12 +20,17 @@ Clients that fetch by topic name often have no epoch; kafka-python forgets it af
 3. A fetch that continues from the noted position gets OFFSET_OUT_OF_RANGE.
 4. The ListOffsets with which the consumer then resets its position returns the log start, also for `latest`.
 
+A consumer may also reconnect, or its leader may restart. So while a restored topic is on hold, the first fetch of a new
+connection is refused too if a reader of a replaced topic (`metadata.trash.replaced_topics`) can have that offset. Unless
+this process has seen all of those readers, that is any offset up to the replaced topic's end. A consumer that is taken for
+such a reader by mistake repeats at most as many offsets as the replaced partition has.
+
 Members of a group need neither, because they rejoin at their restored offsets (`groups.saved_offsets`). A leader cannot
 tell them from other consumers, so a restored partition first lets all of them retry for a while.
 """
 
 from collections.abc import Hashable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from automq_broker.engine.partition import Partition
@@ -36,6 +41,7 @@ from automq_broker.kernel.lru import LruCache
 from automq_broker.log.epochs import EpochEnd, effective_history
 from automq_broker.metadata import trash
 from automq_broker.metadata.rows import OFFSET_MAX, ResourceType
+from automq_broker.metadata.tables import Stream
 from automq_broker.ports import Clock, Metadata
 from automq_broker.wire.codes import ErrorCode
 
@@ -44,6 +50,7 @@ REJOIN_S: Final = 10.0
 
 _PARTITIONS_MAX: Final = 100_000
 _CONNECTIONS_MAX: Final = 10_000
+_READERS_MAX: Final = 100
 
 
 @dataclass(slots=True)
@@ -54,6 +61,25 @@ class _Position:
     offset: int
     refused_offset: int | None = None
     """The offset that got OFFSET_OUT_OF_RANGE after the name had passed to another topic."""
+
+
+@dataclass(slots=True)
+class _Readers:
+    """The last fetch offset of each connection, also of closed ones, in a partition that was opened empty at `epoch`."""
+
+    epoch: int
+    offsets: dict[int, int] = field(default_factory=dict)
+    lowest_dropped: int = OFFSET_MAX
+    """The lowest offset of the connections for which `offsets` had no room."""
+
+    def note(self, connection_id: int, offset: int) -> None:
+        self.offsets[connection_id] = offset
+        if len(self.offsets) > _READERS_MAX:
+            oldest = next(iter(self.offsets))
+            self.lowest_dropped = min(self.lowest_dropped, self.offsets.pop(oldest))
+
+    def lowest(self) -> int:
+        return min([self.lowest_dropped, *self.offsets.values()])
 
 
 class Rewinds:
@@ -69,6 +95,18 @@ class Rewinds:
         """By connection, topic name and partition."""
         self._first_asked_s: LruCache[tuple[StreamId, int], float] = LruCache(_PARTITIONS_MAX)
         """When a restored partition first saw such a position, by stream and leader epoch."""
+        self._readers: LruCache[int, _Readers] = LruCache(_PARTITIONS_MAX)
+        """By stream, for the partitions of topics whose name is in the trash."""
+        self._replacing: set[str] = set()
+        """The names of the restored topics that may still have `trash.replaced_topics`."""
+
+    def opened(self, partition: Partition) -> None:
+        """Take note of a partition that clients can now read."""
+        state = self._metadata.state
+        if partition.log.end_offset == 0 and trash.namesakes(state, partition.topic):
+            self._readers[partition.stream_id] = _Readers(partition.stream_epoch)
+        if trash.replaced_topics(state, partition.topic):
+            self._replacing.add(partition.topic)
 
     # --- consumers with a leader epoch ---
 
@@ -94,20 +132,34 @@ class Rewinds:
 
     def watches(self, names: Sequence[str], connection_id: int) -> bool:
         """Whether a fetch of these topics needs `check_position`. COST: no Python code runs per name."""
+        if self._replacing and not self._replacing.isdisjoint(names):
+            return True
         noted = self._positions.peek(connection_id)
         return self._metadata.state.trash_ids.first_of(names) is not None or bool(noted and noted.keys() & names)
 
     def check_position(self, partition: Partition, offset: int, connection_id: int) -> None:
-        """Note a fetch offset, or raise ClientFault if it continues the connection's position in another topic."""
+        """Note a fetch offset, or raise ClientFault if it may continue a position in another topic."""
+        state = self._metadata.state
+        replaced = trash.replaced_topics(state, partition.topic)
+        if not replaced:
+            self._replacing.discard(partition.topic)
         if (noted := self._positions.get(connection_id)) is None:
             noted = self._positions[connection_id] = {}
         of_topic = noted.setdefault(partition.topic, {})
+        if partition.index not in of_topic:
+            streams = [
+                state.streams[each.streams[partition.index]] for each in replaced if partition.index < len(each.streams)
+            ]
+            if assumed := self._assumed_position(streams, partition, offset):
+                of_topic[partition.index] = assumed
         last = of_topic.get(partition.index)
         if last is not None and self._continues(last, partition, offset):
             self._let_groups_rejoin(partition)
             last.refused_offset = offset
             raise ClientFault(ErrorCode.OFFSET_OUT_OF_RANGE, f"offset {offset} is from another topic with this name")
-        if trash.namesakes(self._metadata.state, partition.topic):
+        if (readers := self._readers.peek(partition.stream_id)) is not None:
+            readers.note(connection_id, offset)
+        if replaced or trash.namesakes(state, partition.topic):
             of_topic[partition.index] = _Position(partition.stream_id, offset)
             return
         of_topic.pop(partition.index, None)
@@ -122,6 +174,21 @@ class Rewinds:
             return False
         last.stream_id, last.offset, last.refused_offset = partition.stream_id, partition.log.start_offset, None
         return True
+
+    def _assumed_position(self, replaced: Sequence[Stream], partition: Partition, offset: int) -> _Position | None:
+        """Return the position in a replaced partition that a new connection's fetch may continue. Raises ClientFault."""
+        if offset == partition.log.start_offset:
+            return None
+        for stream in replaced:
+            stream_id = StreamId(stream.stream_id)
+            readers = self._readers.peek(stream_id)
+            lowest = readers.lowest() if readers and readers.epoch == stream.epoch else 0
+            if lowest <= offset <= self._end_offset(stream_id):
+                return _Position(stream_id, lowest)
+            is_elsewhere = stream.is_open and stream_id not in self._open_partitions.by_stream
+            if is_elsewhere and stream.topic_id in self._metadata.state.trash:  # its end is known once it is uploaded
+                raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        return None
 
     def _continues(self, last: _Position, partition: Partition, offset: int) -> bool:
         if last.stream_id == partition.stream_id or offset == partition.log.start_offset:

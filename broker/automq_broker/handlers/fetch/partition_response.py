@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from operator import attrgetter
 
+from automq_broker.contract.console_client import CONSOLE_CLIENT_ID
 from automq_broker.engine.fetch.reader import ReadResult
 from automq_broker.engine.partition import Partition
 from automq_broker.handlers.authorization import THE_CLUSTER, Operation, permitted_topic
@@ -60,9 +61,9 @@ def permitted_names(request: FetchRequest, context: RequestContext) -> TopicName
 
 def is_watched(topics: list[FetchTopic], context: RequestContext) -> bool:
     """Whether the fetch offsets may be from other topics with these names. Only `resolve` checks that."""
-    return context.api_version < _IDS_SINCE and context.services.engine.rewinds.watches(
-        list(map(_NAME, topics)), context.connection_id
-    )
+    if context.api_version >= _IDS_SINCE or context.client_id == CONSOLE_CLIENT_ID:  # the console seeks for each page
+        return False
+    return context.services.engine.rewinds.watches(list(map(_NAME, topics)), context.connection_id)
 
 
 def resolve(

@@ -10,7 +10,7 @@ from automq_broker.contract.durability import Durability
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import NodeId
-from automq_broker.metadata import deletion_protection, imports, links, schemas_topic, topic_policies, trash
+from automq_broker.metadata import deletion_protection, features, imports, links, schemas_topic, topic_policies, trash
 from automq_broker.metadata.configs.table import is_table_config
 from automq_broker.metadata.control import reassignment, streams, topics
 from automq_broker.metadata.decision import Decision
@@ -147,6 +147,8 @@ def _restored_configs(
         HOLD_CONFIG: str(command.now_ms),
         **trash.epochs_of_restored_topic(state, topic, command.name),
     }
+    if features.has_safe_level(state):
+        upserts |= trash.replaced_by_restore(state, command)
     if is_renamed:
         upserts[RENAMED_AT_CONFIG] = " ".join(str(state.streams[each].committed_end) for each in topic.streams)
     return ConfigsChanged(

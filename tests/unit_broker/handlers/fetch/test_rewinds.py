@@ -3,21 +3,25 @@
 import asyncio
 from dataclasses import replace
 from typing import Any
+from uuid import UUID
 
 import pytest
 from automq_broker.engine.fetch.rewinds import REJOIN_S
 from automq_broker.engine.partition import Partition
 from automq_broker.handlers.fetch import fetch, list_offsets, offset_for_leader_epoch
+from automq_broker.metadata import trash
 from automq_broker.wire import records
 from automq_broker.wire.apis import k01_fetch as k01
 from automq_broker.wire.apis import k02_list_offsets as k02
 from automq_broker.wire.apis import k23_offset_for_leader_epoch as k23
 from automq_broker.wire.codes import ErrorCode as E
 from fakes.coordinators.group_broker import story
+from fakes.engine.engine_world import World
 from fakes.engine.handler_context import context_of, received
 from fakes.engine.moves_world import one_batch
 from fakes.virtual_time import run_virtual
 from unit_broker.handlers.fetch import cold_fetch_support
+from unit_broker.handlers.transactions.transacting_support import joined
 from unit_broker.handlers.transactions.trash_support import Broker, running
 
 
@@ -133,3 +137,65 @@ async def test_a_member_that_has_rejoined_reads_from_its_restored_offset_at_once
         assert await member.fetch(6) is E.NOT_LEADER_OR_FOLLOWER
         assert await member.fetch(10) == 10
         assert await member.latest() == 30
+
+
+async def refused_after_waiting(client: Client, offset: int) -> bool:
+    await client.fetch(offset)
+    await asyncio.sleep(REJOIN_S)
+    return await client.fetch(offset) is E.OFFSET_OUT_OF_RANGE
+
+
+@pytest.mark.parametrize("start", [0, 20])
+@pytest.mark.parametrize("is_swapped", [True, False])
+def test_a_consumer_that_reconnects_is_reset_to_the_log_start(start: int, is_swapped: bool) -> None:
+    async def scenario() -> None:
+        async with running() as broker:
+            await recreated(broker, start)
+            assert await Client(broker, 1).fetch(4) == 4
+            if not is_swapped:
+                await broker.delete()
+            await broker.restore()
+            await written(broker, 0)
+            reconnected = Client(broker, 2)
+            assert await refused_after_waiting(reconnected, 6)
+            assert await reconnected.latest() == start
+            assert [await reconnected.fetch(offset) for offset in (start, start + 5)] == [start, start + 5]
+
+    run_virtual(scenario())
+
+
+@story
+async def test_a_new_connection_keeps_an_offset_that_no_reader_of_the_replaced_topic_can_have() -> None:
+    async with running() as broker:
+        await recreated(broker, 0)
+        assert await Client(broker, 1).fetch(4) == 4
+        await broker.restore()
+        await written(broker, 0)
+        assert [await Client(broker, 2).fetch(3), await Client(broker, 3).fetch(7)] == [3, 7]
+
+
+@pytest.mark.parametrize("is_renamed", [False, True])
+def test_after_a_restart_every_offset_of_the_replaced_topic_is_refused_until_the_hold_ends(is_renamed: bool) -> None:
+    async def scenario() -> None:
+        world = World()
+        async with running(world) as broker:
+            await recreated(broker, 0)
+            newcomer = broker.id_of()
+            assert await Client(broker, 1).fetch(4) == 4
+        async with world.life() as life:
+            broker = Broker(life, await joined(life))
+            await broker.restore()
+            await written(broker, 0)
+            if is_renamed:
+                await broker.settled(newcomer)
+                await life.control.submit(
+                    trash.RestoreTopic(topic_id=newcomer, name="newer", new_topic_id=UUID(int=99), now_ms=1)
+                )
+            client = Client(broker, 2)
+            assert await refused_after_waiting(client, 3)
+            assert await client.latest() == 0
+            assert await Client(broker, 3).fetch(7) == 7
+            await life.control.submit(trash.ReleaseHold(topic_id=broker.id_of()))
+            assert await Client(broker, 4).fetch(3) == 3
+
+    run_virtual(scenario())

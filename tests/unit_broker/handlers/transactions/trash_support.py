@@ -100,8 +100,8 @@ class Broker:
 
 
 @contextlib.asynccontextmanager
-async def running() -> AsyncIterator[Broker]:
-    async with World().life() as life:
+async def running(world: World | None = None) -> AsyncIterator[Broker]:
+    async with (world or World()).life() as life:
         context = await joined(life)
         await with_groups(life, context)
         yield Broker(life, context)
