@@ -233,6 +233,25 @@ def test_a_history_from_before_the_time_is_enough_if_the_topic_has_every_record_
     assert topic.values() == {b"a": b"good", b"b": b"good"}
 
 
+def test_keys_whose_tombstones_are_gone_come_from_the_history_and_otherwise_leave_the_rewind_incomplete(new):
+    topic, history = new("vanishing", delete_retention_ms="0"), new("vanishing-before")
+    for each in (topic, history):
+        each.write(BEFORE, (b"gone", b"good"), (b"gone early", b"1"), (b"gone early", None), (b"idle", b"1"))
+        each.write(AFTER, (b"gone", None))
+    topic.set(segment_ms="1", min_cleanable_dirty_ratio="0")
+
+    def are_tombstones_gone():
+        topic.write(AFTER, (b"tick", None))
+        return {key for _, key, _, _ in topic.log()} <= {b"idle", b"tick"}
+
+    wait_until(are_tombstones_gone, 30, "the tombstones are removed", every_s=0.3)
+    result = topic.rewind(code=3)
+    assert (result["partitions_that_may_lack_keys"], topic.is_held) == ([0], True)
+    assert left(topic.rewind("--history", "vanishing-before", code=3)) == {b"gone": "deleted"}
+    topic.rewind("--history", "vanishing-before", "--revive-deleted", "--release")
+    assert (topic.values(), topic.is_held) == ({b"gone": b"good", b"idle": b"1"}, False)
+
+
 def test_a_value_that_was_read_before_a_pass_removed_a_later_one_is_not_restored(new, monkeypatch):
     topic, read, reads = new("racing"), records.read, []
     topic.write(BEFORE, (b"k", b"old"), (b"k", b"good"))

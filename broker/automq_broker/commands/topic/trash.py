@@ -1,7 +1,8 @@
 """`automq topic trash`, `restore`, `purge` and `release`. They use the user's Kafka login (`contract.trash_resource`)."""
 
 import base64
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 from uuid import UUID
 
@@ -194,6 +195,20 @@ def trash_or_none(cluster: Cluster, admin: Any) -> Trash | None:
         return read_trash(cluster, admin)
     except Refused:
         return None
+
+
+@contextmanager
+def advising_restore(cluster: Cluster, admin: Any, names: Collection[str]) -> Iterator[None]:
+    """Add to a refusal that a topic with one of these names is in the trash, because the user may mean that one."""
+    try:
+        yield
+    except Refused as refused:
+        trash = trash_or_none(cluster.with_deadline(), admin) if names else None
+        for topic in trash.topics if trash else ():
+            if topic.name in names:
+                restoring = shell_command("automq topic restore", topic.name)
+                raise Refused(f"{refused}. The trash has a topic {topic.name}: first run `{restoring}`") from refused
+        raise
 
 
 def report_deadlines(deleted: Collection[str], before: Trash, after: Trash | None) -> None:

@@ -53,7 +53,7 @@ def command(cluster: Cluster, **options: Any) -> None:
     It appends the earlier value of each key that has changed since. Stop the topic's producers first. The topic is on
     hold until the rewind is complete.
 
-    Exit codes: 0 complete, 1 failure, 3 keys are left or others wrote meanwhile.
+    Exit codes: 0 complete, 1 failure, 3 keys are or may be left, or others wrote meanwhile.
     """
     if (options["to_ms"] is None) == (options["to_offsets"] is None):
         raise click.UsageError("use either --to or --to-offsets")

@@ -10,6 +10,9 @@ Each key with a committed record from the cut on gets its last value below the c
   because an interrupted pass does not store it.
 - **The history gives the right value only if it reaches the cut**, or the topic still has every record between the two.
 
+A key *vanishes* when its last record from the cut on is removed, such as an expired tombstone. Only the history can name it,
+and it counts as deleted. A rewind is complete only if no key can have vanished, or the history has every key.
+
 The keys are kept in a temporary database, so memory does not grow with the topic.
 """
 
@@ -35,6 +38,7 @@ CREATE TABLE keys (
     part INT, key BLOB, latest BLOB, was_deleted INT, source INT DEFAULT 0, earlier BLOB, verdict TEXT,
     headers BLOB, value BLOB, PRIMARY KEY (part, key)
 );
+CREATE TABLE history_keys (part INT, key BLOB, has_value INT, PRIMARY KEY (part, key)) WITHOUT ROWID;
 """
 """`latest` and `earlier` are digests of a record's value and headers, or NULL if the key had no value."""
 
@@ -126,6 +130,21 @@ class Plan:
             "DO UPDATE SET latest = excluded.latest, was_deleted = was_deleted OR excluded.was_deleted",
             rows(),
         )
+
+    def add_vanished(self, in_history: Iterable[Any], in_topic: Iterable[Any]) -> None:
+        """Add the keys that have a value in the history and no record in the topic. Both give the records below the cut."""
+        self._db.executemany(
+            "INSERT OR REPLACE INTO history_keys VALUES (?, ?, ?)",
+            ((each.partition(), each.key(), each.value() is not None) for each in in_history if each.key() is not None),
+        )
+        self._db.executemany(
+            "DELETE FROM history_keys WHERE part = ? AND key = ?", ((each.partition(), each.key()) for each in in_topic)
+        )
+        self._db.execute(
+            "INSERT OR IGNORE INTO keys (part, key, was_deleted) SELECT part, key, 1 FROM history_keys WHERE has_value"
+        )
+        for (key,) in self._db.execute("SELECT key FROM history_keys WHERE has_value"):
+            self._may_have[hash(key) % _FILTER_BYTES] = 1
 
     def set_earlier(self, source: Source, partitions: Collection[int], messages: Iterable[Any]) -> None:
         """Replace what a source has for these partitions by its records below the cut. The topic's own come first."""

@@ -40,6 +40,9 @@ class Report:
     """The undone records with a timestamp before the time."""
     compacted: int = 0
     """The partitions that may have lost records from the cut on."""
+    unsearched: list[int] = field(default_factory=list)
+    """Those of them from which a key may have vanished that no history names."""
+    needs_undelete: bool = False
     groups: list[str] = field(default_factory=list)
     groups_note: str = ""
     appended: int = 0
@@ -49,7 +52,14 @@ class Report:
     @property
     def is_complete(self) -> bool:
         """Whether every key has, or in a dry run would get, its earlier value."""
-        return not self.written_meanwhile and next(self.plan.left(), None) is None
+        if self.written_meanwhile or self.needs_undelete or self._may_lack_keys:
+            return False
+        return next(self.plan.left(), None) is None
+
+    @property
+    def _may_lack_keys(self) -> bool:
+        """A vanished key is one whose earlier value is unknown, so --delete-unknown accepts that it is gone."""
+        return bool(self.unsearched) and not self.request.delete_unknown
 
     @property
     def releases_hold(self) -> bool:
@@ -67,11 +77,14 @@ class Report:
             lines += ["warning: that is before the first record of these partitions, so all their keys are deleted."]
         if self.older:
             lines += [f"{self.older} of the records have earlier timestamps, but follow a later one; see --to-offsets."]
-        if self.compacted:
+        if self.unsearched:
             lines += [
-                f"Some records since then may be gone in {counted(self.compacted, 'partition')}. "
-                "A key of which no record is left there, not even a tombstone, is not found."
+                f"Records since then may be gone in {counted(len(self.unsearched), 'partition')}, so keys that were "
+                "deleted there may not be found. --history finds those that it has, and --delete-unknown gives up the rest."
             ]
+        if self.needs_undelete:
+            undeleting = shell_command("automq topic undelete", self.request.name, options=connection_options())
+            lines += [f"warning: records were removed since then. Bring them back first: {undeleting}"]
         if self.groups:
             names = ", ".join(map(shell_word, self.groups))
             lines += [f"These groups have read such records: {names}."]
@@ -93,6 +106,10 @@ class Report:
                 f"Up to {counted(self.written_meanwhile, 'other record')} arrived meanwhile. Some may still apply, and "
                 "corrections may have replaced others. Stop the producers, and repeat the rewind."
             ]
+        if self._may_lack_keys:
+            lines += [f"Deleted keys may still be missing in {counted(len(self.unsearched), 'partition')}."]
+        if self.needs_undelete:
+            lines += ["The removed records are still missing. Undelete them, and repeat the rewind."]
         if is_dry_run:
             lines += [
                 "Nothing was changed." + ("" if self.was_held else " Compaction may still remove earlier values.")
@@ -152,6 +169,8 @@ class Report:
             "records": self.records,
             "records_with_earlier_timestamp": self.older,
             "compacted_partitions": self.compacted,
+            "partitions_that_may_lack_keys": self.unsearched,
+            "needs_undelete": self.needs_undelete,
             "keys": self.plan.counts(),
             "appended": self.appended,
             "written_meanwhile": self.written_meanwhile,

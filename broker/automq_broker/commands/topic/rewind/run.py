@@ -17,13 +17,16 @@ from automq_broker.commands.common.output import confirm, echo
 from automq_broker.commands.common.partitions import offsets_at, partitions_of
 from automq_broker.commands.common.special_resources import act_on_resource, read_resource
 from automq_broker.commands.group.non_consumer_groups import run_call
+from automq_broker.commands.topic.removed import removed_records
 from automq_broker.commands.topic.rewind import records
 from automq_broker.commands.topic.rewind.plan import Plan, Proofs, Request, Source, Verdict
 from automq_broker.commands.topic.rewind.report import Report
+from automq_broker.commands.topic.trash import advising_restore, trash_or_none
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.lags import list_at
 from automq_broker.contract import trash_resource
 from automq_broker.contract.rewind_resource import APPEND, BEGIN, OFFSETS_CHARS_MAX, PREFIX, Holes, RewindNotice
+from automq_broker.contract.terminal import shell_command
 from automq_broker.contract.trash import HOLD_CONFIG
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
@@ -47,7 +50,8 @@ class _Rewind:
     def __init__(self, cluster: Cluster, request: Request, plan: Plan) -> None:
         self._cluster, self._request, self._plan, self._name = cluster, request, plan, request.name
         self._admin = cluster.with_deadline().admin()
-        self._partitions = list(partitions_of(cluster, self._admin, self._name))
+        with advising_restore(cluster, self._admin, [self._name]):
+            self._partitions = list(partitions_of(cluster, self._admin, self._name))
         self._configs = read_resource(cluster, self._admin, self._name)
         self._report = Report(request, plan, was_held=HOLD_CONFIG in self._configs)
         self._samples: dict[int, tuple[int, int]] = {}
@@ -87,6 +91,19 @@ class _Rewind:
                 raise Refused(f"partition {number} of {name} ends at offset {end}")
         if request.history is not None:
             partitions_of(self._cluster, self._admin, request.history)
+        if request.to_ms is not None:
+            self._refuse_newer_topic(request.to_ms)
+
+    def _refuse_newer_topic(self, to_ms: int) -> None:
+        """Raise Refused if the name belonged to a topic at that time which is in the trash now."""
+        trash = trash_or_none(self._cluster, self._admin)
+        was_deleted = trash and any(each.name == self._name and each.deleted_ms >= to_ms for each in trash.topics)
+        if was_deleted and not any(self._offsets(self._name, self._partitions, to_ms).values()):
+            restoring = shell_command("automq topic restore", self._name, options=["--swap"])
+            raise Refused(
+                f"{self._name} has no record from before that time, and was deleted since. First run `{restoring}`. "
+                "To delete all keys of the present topic instead, use --to-offsets"
+            )
 
     def _carry_out(self) -> None:
         report = self._report
@@ -125,13 +142,19 @@ class _Rewind:
         report.undone = {
             number: span for number in ends if (span := range(max(starts[number], cuts[number]), ends[number]))
         }
-        plan.add_undone(self._counted(self._read(name, report.undone, Source.TOPIC, {})))
-        spans = {number: range(starts[number], cuts[number]) for number in plan.partitions_without_earlier()}
-        intact_from, holes = self._read_earlier(name, spans, Source.TOPIC)
-        report.compacted = sum(holes[each].end > cuts[each] or 0 < starts[each] >= cuts[each] for each in ends)
+        dense_from: dict[int, int] = {}
+        plan.add_undone(self._counted(self._read(name, report.undone, Source.TOPIC, dense_from)))
+        with_losses = self._with_losses(starts, cuts, dense_from)
+        wanted = plan.partitions_without_earlier() | with_losses
+        spans = {number: range(starts[number], cuts[number]) for number in wanted}
+        intact_from = self._read_earlier(name, spans, Source.TOPIC)
         proofs = Proofs(absence={number for number, offset in intact_from.items() if offset == 0})
         if self._request.history is not None:
-            self._add_history(self._request.history, cuts, intact_from, proofs)
+            lossy_spans = {number: spans[number] for number in with_losses - proofs.absence}
+            self._add_history(self._request.history, cuts, intact_from, proofs, lossy_spans)
+        report.compacted = len(with_losses)
+        report.unsearched = sorted(with_losses - proofs.absence)
+        report.needs_undelete = self._needs_undelete(cuts)
         plan.decide(proofs, self._request)
         try:
             firsts = {(name, number): span.start for number, span in report.undone.items()}
@@ -140,16 +163,52 @@ class _Rewind:
             report.groups_note = str(refused)
         return ends
 
+    def _with_losses(
+        self, starts: Mapping[int, int], cuts: Mapping[int, int], dense_from: Mapping[int, int]
+    ) -> set[int]:
+        """Return the partitions that may have lost a record which the rewind should undo.
+
+        A time's cut is the first record that is left, so only a record just below it proves that none is missing there.
+        """
+        below = 0 if self._request.to_ms is None else 1
+        firsts = {number: max(0, cut - below) for number, cut in cuts.items()}
+        truncated = {number for number, first in firsts.items() if starts[number] > first}
+        holes = self._holes(self._name)
+        cleaned = {number for number, first in firsts.items() if holes[number].end > first} - truncated
+        dense = {number for number in cleaned if dense_from.get(number, cuts[number]) == cuts[number]}
+        edges = {number: range(firsts[number], cuts[number]) for number in dense if firsts[number] < cuts[number]}
+        found = {each.partition() for each in records.read(self._cluster, self._name, edges, {})} if edges else set()
+        return truncated | (cleaned - dense) | (edges.keys() - found)
+
+    def _needs_undelete(self, cuts: Mapping[int, int]) -> bool:
+        """Whether records that the topic had at the time, or that lie beyond the given offsets, can be undeleted."""
+        to_ms = self._request.to_ms
+        removed = removed_records(self._cluster, self._admin, self._name, to_ms or 0).partitions
+        if to_ms is not None:
+            return bool(removed)
+        return any(each.end_offset > cuts[each.partition] for each in removed if each.partition in cuts)
+
     def _add_history(
-        self, history: str, cuts: Mapping[int, int], intact_from: Mapping[int, int], proofs: Proofs
+        self,
+        history: str,
+        cuts: Mapping[int, int],
+        intact_from: Mapping[int, int],
+        proofs: Proofs,
+        lossy_spans: Mapping[int, range],
     ) -> None:
-        wanted = self._plan.partitions_without_earlier() - proofs.absence
+        """`lossy_spans` has the topic's offsets below the cut in each partition from which keys may have vanished."""
+        wanted = (self._plan.partitions_without_earlier() | lossy_spans.keys()) - proofs.absence
         ends = self._offsets(history, wanted & set(partitions_of(self._cluster, self._admin, history)), "latest")
         starts = self._offsets(history, ends, "earliest")
         # The history may have bad records that compaction has removed from the topic, below the first one that is left.
         own_cuts = {number: min(cut, cuts[number]) for number, cut in self._cuts(history, ends).items()}
         spans = {number: range(starts[number], cut) for number, cut in own_cuts.items()}
-        own_intact_from, _ = self._read_earlier(history, spans, Source.HISTORY)
+        if searched := spans.keys() & lossy_spans.keys():
+            self._plan.add_vanished(
+                records.read(self._cluster, history, {number: spans[number] for number in searched}, {}),
+                records.read(self._cluster, self._name, {number: lossy_spans[number] for number in searched}, {}),
+            )
+        own_intact_from = self._read_earlier(history, spans, Source.HISTORY)
         # Only records show how far the history reaches, because an import may append abort markers.
         rest = {number: range(max(starts[number], own_cuts[number]), end) for number, end in ends.items()}
         passes_cut = {message.partition() for message in records.read(self._cluster, history, rest, {})}
@@ -160,10 +219,8 @@ class _Rewind:
                 if (own_intact_from[number] if number in passes_cut else starts[number]) == 0:
                     proofs.absence.add(number)
 
-    def _read_earlier(
-        self, topic: str, spans: Mapping[int, range], source: Source
-    ) -> tuple[dict[int, int], dict[int, Holes]]:
-        """Give the plan the records below the cuts. Return from where each span lacks no record, and the topic's holes."""
+    def _read_earlier(self, topic: str, spans: Mapping[int, range], source: Source) -> dict[int, int]:
+        """Give the plan the records below the cuts. Return from where each span lacks no record."""
         dense_from: dict[int, int] = {}
         unread, holes = spans, self._holes(topic)
         for _ in range(_READS_MAX):
@@ -173,7 +230,7 @@ class _Rewind:
                 number: span for number, span in unread.items() if holes[number].offsets != before[number].offsets
             }
             if not unread:
-                return {each: min(dense_from[each], max(holes[each].end, spans[each].start)) for each in spans}, holes
+                return {each: min(dense_from[each], max(holes[each].end, spans[each].start)) for each in spans}
         raise Refused(f"compaction keeps changing {topic} while it is read; without --dry-run, a hold stops it")
 
     def _read(
@@ -186,7 +243,7 @@ class _Rewind:
                 sample = message.offset(), hash((message.key(), message.value()))
                 if source is Source.TOPIC:
                     self._samples[number] = sample
-                offset, fingerprint = self._samples[number]
+                offset, fingerprint = self._samples.get(number, sample)  # the topic may have no record left
                 if sample[0] == offset and sample[1] != fingerprint:
                     raise Refused(
                         f"{topic} is not a copy of {self._name}: they differ at offset {offset} of partition {number}"
