@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 from automq_broker.commands.common.kafka_client import Cluster
-from automq_broker.commands.group.missed import missed_records, print_missed
+from automq_broker.commands.group.missed import missed_before_undeletion, print_missed
 from automq_broker.commands.topic.removed import removed_records
 from clients.differential.world import World
 from commands.world import Shell, automq, produce, started
@@ -51,7 +51,7 @@ def test_a_reset_and_a_deletion_are_undone_once_the_group_has_no_members(broker)
     assert "no former offsets" in shell("group", "undo-reset", group).err
     commit(broker, group, "payments", 17)
     assert shell("group", "reset-offsets", group, "--topic", "payments", "--to", "40", "--execute").code == 0
-    assert 'offsets="payments: 0:17->40"' in broker.process.log()
+    assert 'offsets="payments: 0:17->40 1:none->0"' in broker.process.log()
 
     member = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": group, "enable.auto.commit": False})
     try:
@@ -99,7 +99,7 @@ def test_the_printed_command_rewinds_exactly_the_missed_partitions_after_the_und
         done.result(30)
     commit(broker, "-jumped; x", "orders", 48, 49)
 
-    found = missed_records(cluster, removed_records(cluster, admin, "orders"))
+    found = missed_before_undeletion(cluster, removed_records(cluster, admin, "orders"))
     assert found.notes == []
     assert {each["group"]: [tuple(row.values()) for row in each["partitions"]] for each in found.groups} == {
         "-jumped; x": [(0, 10, 40, 48, True)],
@@ -109,6 +109,7 @@ def test_the_printed_command_rewinds_exactly_the_missed_partitions_after_the_und
     assert "Group slow may have passed up to 20 removed records in 1 partition." in capsys.readouterr().out
 
     assert shell("topic", "undelete", "orders").code == 0
+    assert shell("topic", "missed", "orders", "--json").json["groups"][0]["partitions"] == found.groups[0]["partitions"]
     commit(broker, "slow", "orders", 46, 50)
     for each in found.groups:
         words = shlex.split(each["command"])[1:]
@@ -117,6 +118,7 @@ def test_the_printed_command_rewinds_exactly_the_missed_partitions_after_the_und
             (row["partition"], row["start_offset"]) for row in each["partitions"]
         ]
     assert committed(shell, "slow") == [46, 20]
+    assert "No group's commits show" in shell("topic", "missed", "orders").out
     assert shell("group", "reset-offsets", "slow", "--topic", "orders", "--offsets", "0:1").code == 2
 
 
@@ -135,3 +137,16 @@ def test_an_undo_names_what_it_leaves(broker):
     *_, line = shell("group", "undo-reset", "twice").out.splitlines()
     assert automq(*shlex.split(line)[1:]).code == 0
     assert committed(shell, "twice") == [1, 0]
+
+
+def test_an_undo_keeps_a_first_commit_and_offers_the_earliest_offset(broker):
+    shell = Shell(broker.bootstrap)
+    for partition in (0, 1):
+        produce(broker, "partly", ["x"] * 9, partition)
+    commit(broker, "partly", "partly", 3)
+    assert shell("group", "reset-offsets", "partly", "--topic", "partly", "--to", "latest", "--execute").code == 0
+    *_, warning, line = shell("group", "undo-reset", "partly").out.splitlines()
+    assert all(words in warning for words in ("no commit in 1 partition", "auto.offset.reset", "up to 9 records"))
+    assert committed(shell, "partly") == [3, 9]
+    assert automq(*shlex.split(line)[1:]).code == 0
+    assert committed(shell, "partly") == [3, 0]

@@ -4,7 +4,8 @@ import pytest
 from commands.world import consume, produce
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from console.chromium import assert_accessible, press
+from console.chromium import assert_accessible, press, rows
+from fakes.processes.child_process import wait_until
 from playwright.sync_api import expect
 
 
@@ -24,16 +25,22 @@ def test_an_undeletion_needs_read_delete_and_alter_configs(secured, lacking):
 
 @pytest.mark.clients
 @pytest.mark.thorough
-def test_records_are_undeleted_in_a_browser(page, lone):
+def test_records_are_undeleted_in_a_browser(page, lone, visit):
     produce(lone, "cut", ["a", "b"])
     kafka = AdminClient({"bootstrap.servers": lone.bootstrap})
+    reset = {"group": "cut", "topic": "cut"}
+    wait_until(lambda: visit.status("reset-offsets", **reset, offsets=[[0, 0]]) == 200, 30, "the group is loaded")
     (deleted,) = kafka.delete_records([TopicPartition("cut", 0, 2)]).values()
     deleted.result(30)
-    page.goto(f"http://127.0.0.1:{lone.admin_port}/console/#/topic?name=cut&tab=partitions")
+    visit.ask("reset-offsets", **reset, offsets=[[0, 2]])
+    page.goto(f"http://127.0.0.1:{lone.admin_port}/console/#/topic?name=cut")
     expect(page.get_by_role("group", name="Removed records")).to_contain_text("Up to 2 records")
     press(page, "Undelete records")
     assert_accessible(page)
     page.get_by_role("dialog").get_by_role("button", name="Undelete").click()
     expect(page.get_by_text("The records are back.")).to_be_visible()
     expect(page.get_by_role("group", name="Removed records")).to_have_count(0)
+    expect(rows(page, "Records")).to_have_count(2)
+    page.reload()
+    expect(page.get_by_role("group", name="Missed records")).to_contain_text("--execute --bootstrap-server")
     assert consume(lone, "cut") == {0: "a", 1: "b"}

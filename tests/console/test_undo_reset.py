@@ -24,7 +24,11 @@ def test_an_undo_needs_delete_on_the_group_and_read_on_its_topics(secured):
     reset_twice(owner, "billing")
     secured.allow("undoer", "READ", "GROUP", "billing")
     plan = user.ask("undo-plan", group="billing")
-    assert ([each["by"] for each in plan["changes"]], plan["partitions"]) == (["User:biller (automq-console)"], [])
+    assert ({each["by"] for each in plan["changes"]}, plan["partitions"], plan["left"]) == ({""}, [], [])
+    auditor = secured.user("reset-auditor")
+    secured.allow("reset-auditor", "DESCRIBE", "GROUP", "billing")
+    secured.allow("reset-auditor", "DESCRIBE", "BROKER", "kafka-cluster")
+    assert auditor.ask("undo-plan", group="billing")["changes"][0]["by"] == "User:biller (automq-console)"
     secured.allow("undoer", "READ", "TOPIC", "billing")
     assert user.status("undo-reset", group="billing") == 403
 
@@ -35,7 +39,8 @@ def test_an_undo_needs_delete_on_the_group_and_read_on_its_topics(secured):
     assert stranger.ask("deleted-groups")["groups"] == []
     for operation in ("READ", "DELETE"):
         secured.allow("deleter", operation, "GROUP", "billing")
-    assert stranger.status("undo-reset", group="billing") == 403
+    status, refusal = stranger.attempt("undo-reset", group="billing")
+    assert (status, "billing" in str(refusal)) == (403, False)
 
     secured.allow("undoer", "DELETE", "GROUP", "billing")
     user.ask("undo-reset", group="billing", since_ms=0)
@@ -69,3 +74,18 @@ def test_a_reset_and_a_deletion_are_undone_in_a_browser(page, lone, visit):
     rows(page, "Deleted").filter(has_text="mailer").get_by_role("button", name="Restore").click()
     press(page, "Undo")
     expect(committed).to_have_text("1")
+
+
+@pytest.mark.clients
+@pytest.mark.thorough
+def test_a_partition_without_a_former_commit_is_moved_to_the_earliest_offset_in_a_browser(page, lone, visit):
+    visit.ask("create-topic", topic="fresh", partitions=1, configs={})
+    reset_twice(visit, "fresh")
+    page.goto(f"http://127.0.0.1:{lone.admin_port}/console/#/group?name=fresh")
+    press(page, "Undo reset")
+    page.get_by_label("Go back to before").select_option(index=1)
+    expect(rows(page, "Without a former commit").locator("td")).to_have_text(["fresh", "0", "1", "0"])
+    page.get_by_label("Move them to the earliest offset").check()
+    assert_accessible(page)
+    press(page, "Undo")
+    expect(rows(page, "Partitions").locator("td").nth(2)).to_have_text("0")

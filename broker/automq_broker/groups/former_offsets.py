@@ -261,17 +261,26 @@ class FormerOffsets:
 def _resets(
     records: Sequence[OffsetRecord], by: Committer, lookup: Callable[[str, int], CommittedOffset | None]
 ) -> tuple[Move, ...]:
-    """Return the moves of a commit that count as a reset. An undo has one for each partition, so it always leaves a trace."""
-    moves = []
+    """Return the moves of a commit that count as a reset. An undo has one for each partition, so it always leaves a trace.
+
+    A partition's first offset counts only if a known tool writes it, or if the commit resets or takes over another partition.
+    Otherwise each new standalone consumer would be saved.
+    """
+    moves: list[Move] = []
+    first_offsets: list[Move] = []
+    has_foreign_offset = False
     for record in records:
         old, new = lookup(record.topic, record.partition), record.value
-        if old is None and by.kind is not ChangeKind.UNDO:
-            continue
         assert new is not None
-        old = old or CommittedOffset(NO_OFFSET)
+        if old is None:
+            first_offsets.append(Move(new.topic_id, record.partition, NO_OFFSET, new.offset))
+            continue
         is_own = by.kind is None and old.connection_id == by.connection_id
+        has_foreign_offset |= not is_own
         if by.kind is ChangeKind.UNDO or new.offset < old.offset or (new.offset > old.offset and not is_own):
             moves.append(Move(new.topic_id, record.partition, old.offset, new.offset, old.metadata))
+    if moves or has_foreign_offset or by.kind is not None:
+        moves += first_offsets
     return tuple(moves)
 
 

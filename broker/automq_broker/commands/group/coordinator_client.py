@@ -3,6 +3,7 @@
 from typing import Any
 
 from automq_broker.commands.common.kafka_client import Cluster
+from automq_broker.contract.console_client import GROUP_COMMAND_CLIENT_ID
 
 
 class CoordinatorClient:
@@ -14,8 +15,8 @@ class CoordinatorClient:
 
     def __init__(self, cluster: Cluster) -> None:
         """Connect. Raises Refused."""
-        self._cluster = cluster
-        self._client = cluster.admin()
+        self._cluster = cluster.having(client_id=cluster.properties.get("client.id", GROUP_COMMAND_CLIENT_ID))
+        self._client = self._cluster.admin()
 
     def forget_coordinators(self) -> None:
         """Send all further requests through a new client."""

@@ -1,14 +1,14 @@
-"""Finds and prints the records that each group has missed while they were removed, for `automq topic undelete`."""
+"""Finds and prints the records that each group has missed while they were removed, for `topic undelete` and `topic missed`."""
 
 import time
-from functools import partial
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from automq_broker.commands.common.kafka_client import RETRY_S, Cluster, connection_options
 from automq_broker.commands.common.output import counted, echo, print_table
 from automq_broker.commands.group.non_consumer_groups import run_call
 from automq_broker.console import former_offsets
-from automq_broker.contract.removed_resource import RemovedRecords
+from automq_broker.contract.removed_resource import RemovedOffsets, RemovedRecords
 from automq_broker.contract.terminal import shell_word
 from automq_broker.kernel.errors import Refused
 
@@ -27,25 +27,34 @@ class MissedRecords(NamedTuple):
         return self._asdict()
 
 
-def missed_records(cluster: Cluster, removed: RemovedRecords) -> MissedRecords:
-    """Return what each group has or may have missed of a topic's removed records. A failure becomes a note.
+def missed_records(cluster: Cluster, topic: str, removed: Sequence[RemovedOffsets] | None = None) -> MissedRecords:
+    """Return what each group has or may have missed of these offsets, or of the whole topic. Raises Refused.
+
+    While a broker cannot answer for its groups, it asks again for some time.
+    """
+    cluster = cluster.with_deadline()
+    request = former_offsets.Missed(topic=topic, partitions=removed, options=connection_options())
+    answer = run_call(cluster, former_offsets.missed, request)
+    while answer["is_partial"] and cluster.elapsed_s() < RETRY_S / 2:
+        time.sleep(_POLL_S)
+        answer = run_call(cluster, former_offsets.missed, request)
+    return MissedRecords(answer["groups"], answer["notes"])
+
+
+def missed_before_undeletion(cluster: Cluster, removed: RemovedRecords) -> MissedRecords:
+    """Return what each group has or may have missed of these records. A failure becomes a note, so the undeletion goes on.
 
     ORDER: call this before the undeletion. Afterwards, a commit that passes those offsets leaves no trace.
     """
-    cluster = cluster.with_deadline()
-    request = former_offsets.Missed(topic=removed.topic, partitions=removed.partitions)
-    call = partial(former_offsets.missed, options=connection_options())
-    while True:
-        try:
-            found = MissedRecords(**run_call(cluster, call, request))
-        except Refused as refused:
-            return MissedRecords([], [str(refused)])
-        if set(found.notes) <= {former_offsets.NOT_ALL_VISIBLE} or cluster.elapsed_s() >= RETRY_S / 2:
-            return found
-        time.sleep(_POLL_S)
+    try:
+        return missed_records(cluster, removed.topic, removed.partitions)
+    except Refused as refused:
+        return MissedRecords([], [str(refused)])
 
 
-def print_missed(found: MissedRecords) -> None:
+def print_missed(
+    found: MissedRecords, if_none: str = "No group with committed offsets has missed these records."
+) -> None:
     """Print each group's missed offsets, and the command that rewinds it."""
     for group in found.groups:
         rows = group["partitions"]
@@ -61,6 +70,6 @@ def print_missed(found: MissedRecords) -> None:
     if found.groups:
         echo("A rewound group also repeats the records that it has read since.")
     elif not found.notes:
-        echo("No group with committed offsets has missed these records.")
+        echo(if_none)
     for note in found.notes:
         echo(f"Groups may be missing from this list: {note}.")

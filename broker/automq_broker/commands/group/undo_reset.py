@@ -1,8 +1,9 @@
 """`automq group undo-reset`: gives a group the offsets that it had before a reset or a deletion."""
 
 from collections.abc import Sequence
-from itertools import takewhile
-from typing import Any
+from itertools import groupby, takewhile
+from operator import itemgetter
+from typing import Any, Final
 
 import click
 
@@ -14,6 +15,13 @@ from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.errors import Refused
 
 _Rows = Sequence[dict[str, Any]]
+_TOPIC_LENGTH_MAX: Final = 249
+
+
+def _topic_name(text: str) -> str:
+    if ":" in text or len(text) > _TOPIC_LENGTH_MAX:
+        raise click.BadParameter("no topic can have this name")
+    return text
 
 
 @click.command(
@@ -26,10 +34,11 @@ Examples:
 )
 @click.argument("name")
 @click.option("--since", metavar="TIME", type=past_ms, help=f"Undo all changes from this time on, {TIME_HELP}.")
+@click.option("--topic", default="", type=_topic_name, metavar="NAME", help="Undo the changes only in this topic.")
 @click.option("--dry-run", is_flag=True, help="Show the changes and the plan.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @cluster_options
-def command(cluster: Cluster, name: str, since: int | None, dry_run: bool, as_json: bool) -> None:
+def command(cluster: Cluster, name: str, since: int | None, topic: str, dry_run: bool, as_json: bool) -> None:
     """Undo a group's last offset reset or deletion.
 
     Stop its consumers first. The former offsets are kept for the trash's time.
@@ -38,36 +47,85 @@ def command(cluster: Cluster, name: str, since: int | None, dry_run: bool, as_js
     from automq_broker.console import former_offsets  # noqa: PLC0415
 
     cluster = cluster.with_deadline()
-    plan = run_call(cluster, former_offsets.plan, former_offsets.Undo(group=name, since_ms=since), is_retried=True)
-    changes, partitions = plan["changes"], sorted(plan["partitions"], key=lambda row: (row["topic"], row["partition"]))
+    request = former_offsets.Undo(group=name, since_ms=since, only_topic=topic)
+    plan = run_call(cluster, former_offsets.plan, request, is_retried=True)
+    changes = plan["changes"]
+    partitions = sorted(plan["partitions"], key=_place)
+    left = sorted(plan["left"], key=_place)
+    if since is None:
+        since = next((each["time_ms"] for each in changes if each["is_chosen"]), None)
     if partitions and not dry_run:
-        since_ms = next(each["time_ms"] for each in changes if each["is_chosen"]) if since is None else since
-        run_call(cluster, former_offsets.undo, former_offsets.Undo(group=name, since_ms=since_ms))
+        run_call(cluster, former_offsets.undo, request.model_copy(update={"since_ms": since}))
     if as_json:
-        print_json({"group": name, "is_dry_run": dry_run, "changes": changes, "partitions": partitions})
-    elif changes:
-        rows = ((time_text(each["time_ms"]), each["kind"], each["by"], "yes" * each["is_chosen"]) for each in changes)
-        print_table(f"Changes of group {name}", ("time", "change", "by", "chosen"), rows)
-    if not partitions:
-        raise Refused(_why_nothing(changes))
-    if not as_json:
-        _print_partitions(partitions)
-        echo("Nothing was changed." if dry_run else "Done. Records that the group has written since are not undone.")
-        lines = _earlier_changes(name, changes)
-        if any(each["is_chosen"] and each["kind"] == "deletion" for each in changes):
-            lines += _without_former_offset(cluster, name, partitions)
+        print_json({"group": name, "is_dry_run": dry_run, "changes": changes, "partitions": partitions, "left": left})
+    else:
+        _print_changes(name, changes)
+        if partitions:
+            _print_partitions(partitions)
+            echo(
+                "Nothing was changed." if dry_run else "Done. Records that the group has written since are not undone."
+            )
+        lines = [*_earlier_changes(name, changes), *_in_trash(name, since or 0, left), *_without_commit(name, left)]
+        if partitions and any(each["is_chosen"] and each["kind"] == "deletion" for each in changes):
+            lines += _without_former_offset(cluster, name, [*partitions, *left])
         for line in lines:
             echo(line)
+    if not partitions:
+        raise Refused(_why_nothing(changes, left))
 
 
-def _why_nothing(changes: _Rows) -> str:
+def _place(row: dict[str, Any]) -> tuple[str, int]:
+    return row["topic"], row["partition"]
+
+
+def _print_changes(name: str, changes: _Rows) -> None:
+    if changes:
+        rows = ((time_text(each["time_ms"]), each["kind"], each["by"], "yes" * each["is_chosen"]) for each in changes)
+        print_table(f"Changes of group {name}", ("time", "change", "by", "chosen"), rows)
+
+
+def _in_trash(name: str, since_ms: int, left: _Rows) -> list[str]:
+    """Name the topics in the trash, each with the command that completes the undo."""
+    lines = []
+    for topic in sorted({row["topic"] for row in left if row["why"] == "trashed"}):
+        options = ["--since", time_text(since_ms), "--topic", topic, *connection_options()]
+        lines += [
+            f"warning: topic {topic} is in the trash, so the change stays in effect there. After its restore, run:",
+            "  " + shell_command("automq group undo-reset", name, options=options),
+        ]
+    return lines
+
+
+def _without_commit(name: str, left: _Rows) -> list[str]:
+    """Name the partitions that had no commit, with the command that moves them to their earliest offset."""
+    lines = []
+    for topic, of_topic in groupby((row for row in left if row["why"] == "no_commit"), itemgetter("topic")):
+        rows = list(of_topic)
+        skipped = counted(sum(row["offset"] - row["earliest"] for row in rows), "record")
+        lines += [
+            f"warning: the group had no commit in {counted(len(rows), 'partition')} of {topic}, so auto.offset.reset would "
+            f"have decided where it begins. It keeps its commit there, and may skip up to {skipped}. To read them:",
+            "  " + _to_earliest(name, topic, rows),
+        ]
+    return lines
+
+
+def _to_earliest(name: str, topic: str, rows: _Rows) -> str:
+    partitions = [word for row in rows for word in ("--partition", row["partition"])]
+    options = ["--topic", topic, *partitions, "--to", "earliest", "--execute", *connection_options()]
+    return shell_command("automq group reset-offsets", name, options=options)
+
+
+def _why_nothing(changes: _Rows, left: _Rows) -> str:
+    if left:
+        return "no partition has a former offset that can be committed now"
     if not changes:
         return (
             "no former offsets are saved for this group: none were replaced within the trash's time, or it is a share "
             "group. The brokers' audit log may have them"
         )
     if any(each["is_chosen"] for each in changes):
-        return "these changes replaced no offset of a topic that you can see; restore a deleted topic first"
+        return "these changes replaced no offset of a topic that still exists and that you can see"
     return "the last change is not a reset. To undo a listed change and all later ones, give its time to --since"
 
 
@@ -93,12 +151,11 @@ def _without_former_offset(cluster: Cluster, name: str, undone: _Rows) -> list[s
     known, lines = {(row["topic"], row["partition"]) for row in undone}, []
     kept = [row for row in described if row["offset"] and (row["topic"], row["partition"]) not in known]
     for topic in sorted({topic for topic, _ in known}):
-        if words := [word for row in kept if row["topic"] == topic for word in ("--partition", row["partition"])]:
-            options = ["--topic", topic, *words, "--to", "earliest", "--execute", *connection_options()]
+        if rows := [row for row in kept if row["topic"] == topic]:
             lines += [
-                f"warning: no former offset is saved for {counted(len(words) // 2, 'partition')} of {topic}. If the group "
+                f"warning: no former offset is saved for {counted(len(rows), 'partition')} of {topic}. If the group "
                 "began there at the end, it has skipped records. To read them from the start:",
-                "  " + shell_command("automq group reset-offsets", name, options=options),
+                "  " + _to_earliest(name, topic, rows),
             ]
     return lines
 
@@ -115,6 +172,6 @@ def _print_partitions(rows: _Rows) -> None:
     if expired:
         echo(
             f"warning: {counted(expired, 'record')} after the former offsets are no longer in the log, so the group "
-            "resumes at the log's start. `automq topic undelete` may bring them back",
+            "resumes at the log's start. `automq topic undelete` may bring them back, and then lists the group",
             err=True,
         )

@@ -21,6 +21,7 @@ _SUBCOMMANDS = (
     ("delete-records", "delete_records:command", "Delete the oldest records of a topic."),
     ("describe", "describe:command", "Show a topic's offsets, durability and own configs."),
     ("import", "importing:command", "Copy a topic from a restore point or backup to a new one."),
+    ("missed", "missed:command", "List the groups that have missed removed records."),
     ("move", "move:command", "Move a partition to another broker."),
     ("purge", "trash:purge", "Remove a topic from the trash."),
     ("release", "trash:release", "Release the hold that a restore or an undo has set."),

@@ -43,19 +43,21 @@ def command(
     They get their old offsets, and no group is moved. If the topic's retention is still lower than before, the topic is
     put on hold.
     """
-    from automq_broker.commands.group.missed import missed_records, print_missed  # noqa: PLC0415 - commands start fast
+    from automq_broker.commands.group.missed import missed_before_undeletion, print_missed  # noqa: PLC0415 - slow
+    from automq_broker.commands.topic.trash import advising_restore  # noqa: PLC0415
 
     if is_all == bool(names):
         raise click.UsageError("name topics, or use --all")
     admin = cluster.with_deadline().admin()
     chosen = sorted(read_resource(cluster.with_deadline(), admin, PREFIX)) if is_all else dict.fromkeys(names)
-    plans = [removed_records(cluster.with_deadline(), admin, name, since or 0) for name in chosen]
-    if not any(each.partitions for each in plans):
-        raise Refused(_why_nothing(plans))
+    with advising_restore(cluster, admin, names):
+        plans = [removed_records(cluster.with_deadline(), admin, name, since or 0) for name in chosen]
+        if not any(each.partitions for each in plans):
+            raise Refused(_why_nothing(plans))
     reports, held = [], []
     try:
         for plan in plans:
-            missed = missed_records(cluster, plan) if plan.partitions else None
+            missed = missed_before_undeletion(cluster, plan) if plan.partitions else None
             if plan.partitions and not dry_run:
                 act_on_resource(cluster.with_deadline(), admin, PREFIX + plan.topic, UNDELETE, str(since or 0))
                 _wait_readable(cluster.with_deadline(), admin, plan)
@@ -83,7 +85,8 @@ def _why_nothing(plans: Sequence[RemovedRecords]) -> str:
         )
     return (
         "no removed records can be brought back: none were removed in that time, or they were purged or "
-        "are past their deadline. A restore point or a backup may have them; see `automq topic import --help`"
+        "are past their deadline. A restore point or a backup may have them; see `automq topic import --help`. "
+        "After an undeletion, `automq topic missed` lists the groups again"
     )
 
 

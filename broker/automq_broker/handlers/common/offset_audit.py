@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import Final
 
-from automq_broker.contract.console_client import CONSOLE_CLIENT_ID
+from automq_broker.contract.console_client import CONSOLE_CLIENT_ID, GROUP_COMMAND_CLIENT_ID
 from automq_broker.groups.messages import Committer
 from automq_broker.groups.record_values import ChangeKind, Move
 from automq_broker.handlers.context import RequestContext
@@ -17,7 +17,7 @@ _FIELD_CHARACTERS: Final = 256
 
 def committer_of(context: RequestContext) -> Committer:
     """Return the client of a request."""
-    kind = ChangeKind.RESET if context.client_id == CONSOLE_CLIENT_ID else None
+    kind = ChangeKind.RESET if context.client_id in (CONSOLE_CLIENT_ID, GROUP_COMMAND_CLIENT_ID) else None
     return Committer(context.principal, context.client_id, context.connection_id, kind)
 
 

@@ -1,11 +1,13 @@
 """Serves the former offsets of groups through the config APIs, as `contract.resets_resource` defines it.
 
 A client sees the groups and topics that it may describe. An undo needs Read on the group and its topics, as any commit
-does, and Delete on the group.
+does, and Delete on the group. Only a client that may describe the cluster sees which user made a change.
 """
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import dataclass, field
+from itertools import dropwhile
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -15,13 +17,14 @@ from automq_broker.contract.config_rows import ConfigRow
 from automq_broker.groups.former_offsets import in_pieces
 from automq_broker.groups.messages import CommitAnswer, CommitRequest, OffsetToCommit
 from automq_broker.groups.record_values import Change, ChangeKind, Move
-from automq_broker.handlers.authorization import Operation, check_topic, group_named, topic_named
+from automq_broker.handlers.authorization import THE_CLUSTER, Operation, check_topic, group_named, topic_named
 from automq_broker.handlers.common.offset_audit import committer_of, log_moves
-from automq_broker.handlers.configs.trash_resource import only_entry, read_only_row, require
+from automq_broker.handlers.configs.trash_resource import only_entry, read_only_row
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
-from automq_broker.kernel.steps import Steps, mapped
+from automq_broker.kernel.steps import Steps
 from automq_broker.metadata import features, hidden, trash
+from automq_broker.metadata.tables import Topic
 from automq_broker.wire.apis.k44_incremental_alter_configs import IncrementalAlterConfigsRequest
 from automq_broker.wire.codes import ErrorCode
 
@@ -29,45 +32,79 @@ _ROW_COST, _MOVE_COST, _TIME_DIGITS_MAX = 30, 5, 18
 _CHANGES_SHOWN: Final = 50
 
 
-class _Undone(NamedTuple):
-    """The undo in one partition, and the first move that it takes back."""
+class _Undo(NamedTuple):
+    """What a request is about: a group's changes, those of them that it undoes, and perhaps only one topic."""
 
-    row: resource.UndoneOffset
-    first: Move
+    group_id: str
+    changes: list[Change]
+    chosen: list[Change]
+    topic: str
+
+
+@dataclass(slots=True)
+class _Plan:
+    """What an undo does. Its moves lead from the former offset to the one that is committed."""
+
+    undone: list[resource.UndoneOffset] = field(default_factory=list)
+    left: list[resource.LeftOffset] = field(default_factory=list)
+    moves: list[Move] = field(default_factory=list)
+    names: dict[UUID, str] = field(default_factory=dict)
+    """The topics of `moves`."""
 
 
 async def entries(resource_name: str, context: RequestContext) -> list[ConfigRow]:
     """Return a group's changes and what their undo would do. Raises ClientFault."""
-    group_id, changes, chosen = await _read(resource_name, [Operation.DESCRIBE], context)
-    times = {each.time_ms for each in chosen}
-    newest = list({each.time_ms: each for each in reversed(changes)}.values())[:_CHANGES_SHOWN]
+    undo = await _read(resource_name, [Operation.DESCRIBE], context)
+    times = {each.time_ms for each in undo.chosen}
+    newest = list({each.time_ms: each for each in reversed(undo.changes)}.values())[:_CHANGES_SHOWN]
     rows = [
         read_only_row(f"{resource.CHANGE}{number}", _described(each, context, is_chosen=each.time_ms in times))
         for number, each in enumerate(newest)
     ]
-    slicer = TimeSlicer()
-    for number, (row, _) in enumerate(await run_sliced(_plan(group_id, chosen, context))):
-        if context.would_allow(Operation.DESCRIBE, topic_named(row.topic)):
-            rows.append(read_only_row(f"{resource.PARTITION}{number}", row.model_dump_json()))
-        await slicer.spend(_ROW_COST)
+    plan = await run_sliced(_plan(undo, context))
+    rows += await run_sliced(_visible_rows(resource.PARTITION, plan.undone, context))
+    rows += await run_sliced(_visible_rows(resource.LEFT, plan.left, context))
+    return rows
+
+
+def _visible_rows(
+    prefix: str, partitions: Sequence[resource.UndoneOffset | resource.LeftOffset], context: RequestContext
+) -> Steps[list[ConfigRow]]:
+    rows: list[ConfigRow] = []
+    for each in partitions:
+        if context.would_allow(Operation.DESCRIBE, topic_named(each.topic)):
+            rows.append(read_only_row(f"{prefix}{len(rows)}", each.model_dump_json()))
+        yield _ROW_COST
     return rows
 
 
 async def act(request: IncrementalAlterConfigsRequest, context: RequestContext) -> None:
     """Commit a group's former offsets. Raises ClientFault, after which a large undo may be partly done."""
-    only_entry(request, [resource.UNDO])
-    rights = [Operation.READ, Operation.DELETE]
-    group_id, _, chosen = await _read(request.resources[0].resource_name, rights, context)
-    plan = await run_sliced(_plan(group_id, chosen, context))
-    if not plan:
+    _, value = only_entry(request, [resource.UNDO])
+    undo = await _read(request.resources[0].resource_name, [Operation.READ, Operation.DELETE], context)
+    plan = await run_sliced(_plan(undo, context, to_earliest=value == resource.EARLIEST))
+    if not plan.moves:
         raise ClientFault(ErrorCode.INVALID_REQUEST, "the group has no such change that can be undone")
-    names, slicer = {first.topic_id: row.topic for row, first in plan}, TimeSlicer()
-    for name in names.values():
-        require(Operation.READ, name, context.allows(Operation.READ, topic_named(name)))
+    slicer = TimeSlicer()
+    for name in plan.names.values():
+        _require_read(name, context)
         await slicer.spend(_MOVE_COST)
-    targets = await run_sliced(mapped(lambda each: each.first._replace(after=each.row.offset), plan, _MOVE_COST))
+    await _commit(undo.group_id, plan, context)
+
+
+def _require_read(topic: str, context: RequestContext) -> None:
+    """Raise ClientFault unless the client may read a topic. The message names only a topic that it may describe."""
+    if context.allows(Operation.READ, topic_named(topic)):
+        return
+    is_visible = context.would_allow(Operation.DESCRIBE, topic_named(topic))
+    which = f"the topic '{topic}'" if is_visible else "a topic of this change"
+    raise ClientFault(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"READ on {which} is not allowed")
+
+
+async def _commit(group_id: str, plan: _Plan, context: RequestContext) -> None:
+    names, slicer = plan.names, TimeSlicer()
     by, results = committer_of(context)._replace(kind=ChangeKind.UNDO), []
-    for piece in in_pieces(targets):
+    for piece in in_pieces(plan.moves):
         existing = context.services.metadata.state.live_topic  # ORDER: as in OffsetCommit, in the step of the commit
         offsets = tuple(
             OffsetToCommit(names[each.topic_id], each.partition, each.after, -1, each.metadata, each.topic_id)
@@ -117,20 +154,31 @@ async def jumps(resource_name: str, context: RequestContext) -> list[ConfigRow]:
             is_visible = context.would_allow(Operation.DESCRIBE, group_named(group_id))
             for move in (move for each in former.jumps(group_id) for move in each.moves) if is_visible else ():
                 if trash.current_id(services.metadata.state, move.topic_id) == topic_id:
+                    start = max(move.before, _first_recoverable(move, context))
                     jump = resource.Jump(
-                        group=group_id, partition=move.partition, start_offset=move.before, end_offset=move.after
+                        group=group_id, partition=move.partition, start_offset=start, end_offset=move.after
                     )
-                    rows.append(read_only_row(str(len(rows)), jump.model_dump_json()))
+                    if start < move.after:
+                        rows.append(read_only_row(str(len(rows)), jump.model_dump_json()))
                 await slicer.spend(_ROW_COST)
             await slicer.spend(_MOVE_COST)
     return rows
 
 
-async def _read(
-    resource_name: str, rights: Sequence[Operation], context: RequestContext
-) -> tuple[str, list[Change], list[Change]]:
-    """Authorize a request, and return its group id, the group's changes, and those of them that it undoes."""
-    since, _, group_id = resource_name.removeprefix(resource.PREFIX).partition(":")
+def _first_recoverable(jump: Move, context: RequestContext) -> int:
+    """Return the first offset that the jump's partition serves, or would serve after an undeletion."""
+    state = context.services.metadata.state
+    topic_id = trash.current_id(state, jump.topic_id)
+    assert topic_id is not None
+    stream = state.streams[state.stored_topics[topic_id].streams[jump.partition]]
+    purged = hidden.kept_by_undeletion(hidden.steps_of(state, stream), since_ms=0)
+    return purged[-1].offset if purged else stream.start_offset
+
+
+async def _read(resource_name: str, rights: Sequence[Operation], context: RequestContext) -> _Undo:
+    """Authorize a request, and return what it is about."""
+    scope, _, group_id = resource_name.removeprefix(resource.PREFIX).partition(":")
+    since, _, topic = scope.partition("/")
     for operation in rights:
         if not context.allows(operation, group_named(group_id)):
             raise ClientFault(ErrorCode.GROUP_AUTHORIZATION_FAILED, f"{operation.name} on the group is not allowed")
@@ -139,14 +187,17 @@ async def _read(
     await context.services.catch_up()
     features.check_has_undo(context.services.metadata.state)
     changes = _unexpired(context.services.groups.former_offsets(group_id).changes(group_id), context)
+    return _Undo(group_id, changes, _chosen(changes, int(since) if since else None), topic)
+
+
+def _chosen(changes: list[Change], since_ms: int | None) -> list[Change]:
     deliberate = [each for each in changes if each.kind is not ChangeKind.COMMIT]
-    if since:  # a consumer's commit is undone only if the request has its exact time
-        since_ms = int(since)
+    if since_ms is not None:  # a consumer's commit is undone only if the request has its exact time
         named = [each for each in changes if each.time_ms == since_ms]
-        return group_id, changes, named + [each for each in deliberate if each.time_ms > since_ms]
+        return named + [each for each in deliberate if each.time_ms > since_ms]
     if not deliberate or deliberate[-1].kind is ChangeKind.UNDO:  # SAFETY: a repeated command must not move the group
-        return group_id, changes, []
-    return group_id, changes, [each for each in deliberate if each.time_ms == deliberate[-1].time_ms]
+        return []
+    return [each for each in deliberate if each.time_ms == deliberate[-1].time_ms]
 
 
 def _unexpired(changes: list[Change], context: RequestContext) -> list[Change]:
@@ -159,43 +210,71 @@ def _described(change: Change, context: RequestContext, *, is_chosen: bool = Fal
     return resource.SavedChange(
         time_ms=change.time_ms,
         kind=change.kind.name.lower(),
-        by=change.by,
+        by=change.by if context.would_allow(Operation.DESCRIBE, THE_CLUSTER) else "",
         deadline_ms=deadline_ms,
         is_chosen=is_chosen,
     ).model_dump_json()
 
 
-def _plan(group_id: str, chosen: Sequence[Change], context: RequestContext) -> Steps[list[_Undone]]:
-    """Return the undo of these changes in each partition whose topic still exists, perhaps under another name."""
-    services, plan = context.services, []
+def _plan(undo: _Undo, context: RequestContext, *, to_earliest: bool = False) -> Steps[_Plan]:
+    """Return the undo in each partition whose topic still exists, perhaps under another name or in the trash."""
+    plan = _Plan()
     paths: dict[tuple[UUID | None, int], list[Move]] = {}
-    for change in chosen:
+    for change in undo.chosen:
         for move in change.moves:
-            paths.setdefault((trash.current_id(services.metadata.state, move.topic_id), move.partition), []).append(
-                move
-            )
+            topic_id = trash.current_id(context.services.metadata.state, move.topic_id)
+            paths.setdefault((topic_id, move.partition), []).append(move)
         yield _MOVE_COST * len(change.moves)
-    for (topic_id, partition), moves in paths.items():
-        yield _ROW_COST + len(moves)
-        state, former = services.metadata.state, moves[0].before
-        if topic_id is None or (topic := state.live_topic(topic_id)) is None or former < 0:
+    for (topic_id, partition), path in paths.items():
+        yield _ROW_COST + len(path)
+        state = context.services.metadata.state
+        if topic_id is None:
             continue
-        offset = max(former, hidden.visible_start(state, topic.streams[partition]))
-        group = services.groups.find(group_id)
-        value = group.offsets.get(topic.name, partition) if group else None
-        current = value.offset if value and value.offset >= 0 else None
-        repeated = 0 if current is None else _read_since(moves, offset, current)
-        row = resource.UndoneOffset(
-            topic=topic.name,
-            partition=partition,
-            current=current,
-            offset=offset,
-            expired=offset - former,
-            missed=None if repeated is None else max(0, (current or 0) - offset) - repeated,
-            repeated=repeated,
-        )
-        plan.append(_Undone(row, moves[0]._replace(topic_id=topic_id)))
+        if (topic := state.live_topic(topic_id)) and undo.topic in ("", topic.name):
+            group = context.services.groups.find(undo.group_id)
+            value = group.offsets.get(topic.name, partition) if group else None
+            current = value.offset if value and value.offset >= 0 else None
+            start = hidden.visible_start(state, topic.streams[partition])
+            _add_partition(plan, topic, path, current, start, to_earliest=to_earliest)
+        elif (trashed := state.trash.get(topic_id)) and undo.topic in ("", trashed.name):
+            plan.left.append(resource.LeftOffset(topic=trashed.name, partition=partition, why=resource.WhyLeft.TRASHED))
     return plan
+
+
+def _add_partition(
+    plan: _Plan, topic: Topic, path: list[Move], current: int | None, start: int, *, to_earliest: bool
+) -> None:
+    """Plan the undo of a partition's moves. `current` is its committed offset, and `start` its log start offset."""
+    partition = path[0].partition
+    from_commit = list(dropwhile(lambda each: each.before < 0, path))
+    move = None
+    if from_commit:
+        move = from_commit[0]._replace(topic_id=topic.topic_id, after=max(from_commit[0].before, start))
+        plan.undone.append(_undone(topic.name, move, from_commit, current))
+    offset = current if move is None else move.after
+    if path[0].before < 0 and offset is not None and offset > start:
+        why = resource.WhyLeft.NO_COMMIT
+        plan.left.append(
+            resource.LeftOffset(topic=topic.name, partition=partition, why=why, offset=offset, earliest=start)
+        )
+        if to_earliest:
+            move = Move(topic.topic_id, partition, 0, start)
+    if move is not None:
+        plan.moves.append(move)
+        plan.names[topic.topic_id] = topic.name
+
+
+def _undone(topic: str, move: Move, path: Sequence[Move], current: int | None) -> resource.UndoneOffset:
+    repeated = 0 if current is None else _read_since(path, move.after, current)
+    return resource.UndoneOffset(
+        topic=topic,
+        partition=move.partition,
+        current=current,
+        offset=move.after,
+        expired=move.after - move.before,
+        missed=None if repeated is None else max(0, (current or 0) - move.after) - repeated,
+        repeated=repeated,
+    )
 
 
 def _read_since(moves: Sequence[Move], offset: int, current: int) -> int | None:

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 from automq_broker.adapters.process.logging_setup import TextLines
-from automq_broker.contract.console_client import CONSOLE_CLIENT_ID
+from automq_broker.contract.console_client import CONSOLE_CLIENT_ID, GROUP_COMMAND_CLIENT_ID
 from automq_broker.contract.trash import RETENTION_CONFIG
 from automq_broker.groups import record_codec
 from automq_broker.groups.record_values import Change, ChangeKind, ChangeRecord, Move
@@ -62,11 +62,15 @@ class Clients:
             [json.loads(row.value) for row in rows if row.name.startswith(kind)] for kind in ("change", "partition")
         ]
 
+    async def left(self, since=""):
+        rows = await resets_resource.entries(f"resets:{since}:g", self.context)
+        return [tuple(json.loads(row.value).values()) for row in rows if row.name.startswith("left")]
+
     async def kinds(self):
         return [each["kind"] for each in (await self.plan())[0]]
 
-    async def undo(self, since=""):
-        entry = k44.AlterableConfig(name="undo", config_operation=0, value="")
+    async def undo(self, since="", value=""):
+        entry = k44.AlterableConfig(name="undo", config_operation=0, value=value)
         resource = k44.AlterConfigsResource(resource_type=2, resource_name=f"resets:{since}:g", configs=[entry])
         await resets_resource.act(k44.IncrementalAlterConfigsRequest(resources=[resource]), self.context)
         return await self.broker.offsets()
@@ -225,6 +229,45 @@ async def test_deleted_offsets_come_back_and_what_was_read_meanwhile_is_unknown(
         (row,) = (await c.plan())[1]
         assert (row["current"], row["missed"], row["repeated"]) == (300, None, None)
         assert await c.undo() == {"t": 100}
+
+
+@pytest.mark.parametrize(("value", "after"), [("", 500), ("earliest", 0)])
+def test_a_partition_without_a_former_commit_is_named_and_moves_only_on_request(value, after):
+    async def scenario():
+        async with clients() as c:
+            await c.broker.create("wide", 2)
+            await c.commit(CONSUMER, 100, topic="wide")
+            await c.commit(ADMIN, 500, topic="wide", partitions=(0, 1))
+            assert await c.left() == [("wide", 1, "no_commit", 500, 0)]
+            await c.undo(value=value)
+            return [each.offset for each in (await c.broker.fetch()).offsets["wide"].values()]
+
+    assert run_virtual(scenario()) == [100, after]
+
+
+@story
+async def test_a_known_tools_first_commit_is_the_last_reset():
+    async with clients() as c:
+        await c.broker.create("other")
+        await c.commit(CONSUMER, 100)
+        await c.commit(ADMIN, 50)
+        await c.commit(OTHER, 9, topic="other", client_id=GROUP_COMMAND_CLIENT_ID)
+        assert ((await c.plan())[1], await c.left()) == ([], [("other", 0, "no_commit", 9, 0)])
+
+
+@story
+async def test_an_undo_names_a_trashed_topic_and_is_completed_there_without_moving_the_others():
+    async with clients() as c:
+        await c.broker.create("other")
+        for topic in ("t", "other"):
+            await c.commit(CONSUMER, 100, topic=topic)
+        await c.delete_group()
+        await c.broker.delete()
+        assert await c.left() == [("t", 0, "trashed", None, None)]
+        assert await c.undo() == {"other": 100}
+        await c.broker.commit(120, "other")
+        await c.broker.restore()
+        assert await c.undo("0/t") == {"t": 100, "other": 120}
 
 
 @story

@@ -1,12 +1,19 @@
 // Builds the CLI command that is equivalent to an action in the console. Every argument is quoted for a POSIX shell.
 const quoted = (word) => (/^[\w.,:/-]+$/.test(word) ? word : `'${String(word).replaceAll("'", `'\\''`)}'`);
 
-function automq(visitor, verb, options, topic) {
+/** Returns the options with which a command reaches the visitor's cluster. */
+export function connectionOptions(visitor) {
   const properties = visitor.needs_properties ? ["--command-config", "client.properties"] : [];
-  const name = topic.startsWith("-") ? ["--", topic] : [topic];
-  return ["automq", verb, "--bootstrap-server", visitor.bootstrap, ...properties, ...options, ...name]
-    .map(quoted)
-    .join(" ");
+  return ["--bootstrap-server", visitor.bootstrap, ...properties];
+}
+
+function automq(visitor, verb, options, argument) {
+  const name = argument.startsWith("-") ? ["--", argument] : [argument];
+  return ["automq", ...verb.split(" "), ...connectionOptions(visitor), ...options, ...name].map(quoted).join(" ");
+}
+
+export function undoResetCommand(visitor, group, topic, sinceMs) {
+  return automq(visitor, "group undo-reset", ["--since", new Date(sinceMs).toISOString(), "--topic", topic], group);
 }
 
 export function consumeCommand(visitor, topic, { partition, offset }) {

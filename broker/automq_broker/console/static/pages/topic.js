@@ -30,6 +30,11 @@ export function Topic({ name, tab: requested }) {
   );
   const sizes = useSizes(name);
   const [sent, setSent] = useState(null);
+  const [undeletions, setUndeletions] = useState(0); // a key, which loads the hold and the records again
+  function undeleted() {
+    setUndeletions((count) => count + 1);
+    poll.refresh();
+  }
   const partitions = poll.data?.partitions;
   // A dialog's calls name the `target`, so they are refused if another topic takes the name while the dialog is open.
   const target = { topic: name, expected_id: poll.data?.topic_id };
@@ -37,7 +42,8 @@ export function Topic({ name, tab: requested }) {
   function show() {
     if (tab === "partitions") return html`<${Partitions} rows=${partitions} sizes=${sizes} />`;
     if (tab === "groups") return html`<${TopicGroups} topic=${name} />`;
-    return tab === "configs" ? html`<${Configs} topic=${name} action=${given} />` : html`<${Records} topic=${name} sent=${sent} />`;
+    if (tab === "configs") return html`<${Configs} topic=${name} action=${given} />`;
+    return html`<${Records} key=${undeletions} topic=${name} sent=${sent} />`;
   }
   return html`<${Heading} title=${name} about=${partitions && summary(partitions, [...(sizes?.values() ?? [])])}>
       <${Action} label="Delete topic" needs=${["DELETE"]} content=${DeleteTopic} ...${given} />
@@ -47,8 +53,8 @@ export function Topic({ name, tab: requested }) {
     <//>
     ${poll.error && html`<${DeletedTopicNote} topic=${name} />`}
     <${TopicDurability} topic=${name} />
-    <${TopicHold} topic=${name} action=${given} />
-    <${TopicRemoved} key=${name} topic=${name} action=${given} />
+    <${TopicHold} key=${`hold ${undeletions}`} topic=${name} action=${given} />
+    <${TopicRemoved} key=${name} topic=${name} action=${given} onUndeleted=${undeleted} />
     <${LinkedTopicNote} topic=${name} />
     <${TopicTable} topic=${name} />
     <${Tabs} label="Topic" tabs=${TABS} current=${tab} href=${(each) => link("topic", { name, tab: each })} />

@@ -1,15 +1,16 @@
 // A topic's removed records, with the form that brings them back and lists the groups that have missed them.
 import { call } from "../lib/api.js";
+import { connectionOptions } from "../lib/commands.js";
 import { bytes, dateTime, plural, sum } from "../lib/format.js";
 import { SLOW_POLL_MS, usePoll } from "../lib/poll.js";
 import { useReviewed } from "../lib/reviewed.js";
-import { html, useState } from "../lib/ui.js";
+import { html, useState, useVisitor } from "../lib/ui.js";
 import { Badge, Loaded, Note } from "../parts/blocks.js";
 import { Action, Form } from "../parts/forms.js";
 
 const amount = (removed) => `${plural(removed.records_max, "record")} (${bytes(removed.size_bytes)})`;
 
-export function TopicRemoved({ topic, action }) {
+export function TopicRemoved({ topic, action, onUndeleted }) {
   const { data, refresh } = usePoll(
     (signal) => call("removed-records", { topic }, signal),
     () => SLOW_POLL_MS,
@@ -18,8 +19,10 @@ export function TopicRemoved({ topic, action }) {
   function done(result) {
     setOutcome(result);
     refresh();
+    onUndeleted();
   }
   return html`${outcome && html`<${Outcome} ...${outcome} />`}
+  ${!outcome && data?.records_max === 0 && html`<${StillMissed} topic=${topic} />`}
   ${data?.records_max > 0 &&
   html`<div class="row" role="group" aria-label="Removed records">
     <${Badge} tone="warn">Removed<//>
@@ -43,10 +46,11 @@ function Undelete({ target, ...given }) {
 function UndeleteForm({ target, removed, confirm, onDone, close }) {
   const { topic } = target;
   const former = Object.entries(removed.former_configs).map(([name, value]) => `${name}=${value}`);
-  const hold = former.length > 0 && `Retention is lower than before (${former.join(", ")}). The topic is on hold until you release it.`;
+  const hold = former.length > 0 && `Retention was ${former.join(", ")} and is lower now, so the topic is on hold until you release it.`;
+  const options = connectionOptions(useVisitor());
   async function undelete() {
     // The groups are read first, because the undeletion ends the list of removed offsets.
-    const missed = await call("missed-records", target);
+    const missed = await call("missed-records", { ...target, options });
     await confirm();
     const { advice } = await call("undelete-records", target);
     close();
@@ -62,16 +66,32 @@ function UndeleteForm({ target, removed, confirm, onDone, close }) {
 }
 
 function Outcome({ groups, notes, advice, hold }) {
-  const missed = (group) => sum(group.partitions, (each) => each.end_offset - each.start_offset);
+  const withCode = advice.split("`").map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
   return html`<div class="notice good" role="status">
-    <p>The records are back. ${advice} ${hold}</p>
-    ${groups.map(
-      (group) =>
-        html`<p>
-          Group ${group.group} may have missed ${plural(missed(group), "record")}. To read them, and to repeat what it has read since,
-          stop it and run: <code>${group.command}</code>
-        </p>`,
-    )}
-    ${notes.map((note) => html`<p>Groups may be missing from this list: ${note}.</p>`)}
+    <p>The records are back. ${withCode} ${hold}</p>
+    <${MissedGroups} groups=${groups} notes=${notes} />
   </div>`;
+}
+
+/** The groups that have not been rewound since an undeletion. */
+function StillMissed({ topic }) {
+  const options = connectionOptions(useVisitor());
+  const { data } = usePoll(
+    (signal) => call("missed-records", { topic, options }, signal),
+    () => SLOW_POLL_MS,
+  );
+  if (!data?.groups.length) return null;
+  return html`<div class="notice warn" role="group" aria-label="Missed records"><${MissedGroups} ...${data} /></div>`;
+}
+
+function MissedGroups({ groups, notes }) {
+  const missed = (group) => sum(group.partitions, (each) => each.end_offset - each.start_offset);
+  return html`${groups.map(
+    (group) =>
+      html`<p>
+        Group ${group.group} may have missed ${plural(missed(group), "record")}. To read them, and to repeat what it has read since,${" "}
+        stop it and run: <code>${group.command}</code>
+      </p>`,
+  )}
+  ${notes.map((note) => html`<p>Groups may be missing from this list: ${note}.</p>`)}`;
 }
