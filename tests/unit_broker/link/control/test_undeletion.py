@@ -1,6 +1,7 @@
 """A standby hides what its primary hides, follows an undeletion and a purge, and admits what it cannot bring back."""
 
 import asyncio
+from uuid import UUID
 
 import pytest
 from automq_broker.contract import durability
@@ -13,7 +14,9 @@ from automq_broker.metadata import hidden, keyspaces
 from automq_broker.metadata.commands import SetConfigs
 from automq_broker.metadata.links import TopicState
 from automq_broker.metadata.rows import ResourceType
+from automq_broker.metadata.serde.command_codec import decode_command, encode_command
 from fakes.engine.link_control_world import ControlWorld, reasons, run
+from fakes.virtual_time import LoopClock
 
 SETTLED_S = 3 * COMPARISON_S
 
@@ -143,6 +146,21 @@ def test_a_copy_that_cannot_follow_an_undeletion_is_stalled(cause):
         assert (await world.status()).link.progress.lag_offsets == start
 
     run(scenario, Standby)
+
+
+def test_a_copy_that_becomes_compacted_waits_for_the_trashs_time():
+    async def scenario(world):
+        await world.follow()
+        world.source_topic.configs["cleanup.policy"] = "compact"
+        await world.until(lambda: world.copy.is_compacted)
+        assert world.engine.recent_changes.compacted_from_ms(world.topic) > LoopClock().now_ms() + 3_600_000
+
+    run(scenario, Standby)
+
+
+def test_the_command_that_lowers_starts_survives_its_encoding():
+    command = hidden.LowerStarts(topic_id=UUID(int=1), stream_ids=(3, 4), start_offsets=(0, 1 << 40))
+    assert decode_command(encode_command(command)) == command
 
 
 def test_records_that_kafka_deletes_are_not_kept():
