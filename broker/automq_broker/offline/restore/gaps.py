@@ -7,15 +7,16 @@ outcome comes from the checkpoints that can still be read, and is an abort if th
 
 import sys
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from functools import partial
+from itertools import zip_longest
 from typing import NamedTuple
 
 from automq_broker.bucket_client.checksum_retry import read_intact
 from automq_broker.kernel.errors import Corrupt
-from automq_broker.kernel.ids import ObjectId, Offset, StreamId
+from automq_broker.kernel.ids import ObjectId, Offset, StreamEpoch, StreamId
 from automq_broker.log import checkpoint
 from automq_broker.log.producers import ProducerStates
 from automq_broker.metadata.rows import ObjectRow, RangeRow
@@ -33,6 +34,9 @@ from automq_broker.wire.markers import Marker, encode_marker
 _GAPS_PER_OBJECT = 500
 _BATCH_OFFSETS_MAX = 1 << 30
 
+_Transaction = tuple[int, int]
+"""A producer id and the first offset of its transaction."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gap:
@@ -41,6 +45,26 @@ class Gap:
     ranges: Sequence[RangeRow]
     filler: StreamSlice
     losses: Sequence[Loss]
+
+
+class _Hole(NamedTuple):
+    """The offsets of consecutive lost ranges, with the epoch and the timestamp that their replacement gets."""
+
+    stream_id: StreamId
+    start: Offset
+    end: Offset
+    epoch: StreamEpoch
+    time_ms: int
+
+    @classmethod
+    def of(cls, lost: Sequence[RangeRow]) -> "_Hole":
+        return cls(
+            stream_id=lost[0].stream_id,
+            start=lost[0].start,
+            end=lost[-1].end,
+            epoch=lost[-1].stream_epoch,
+            time_ms=max(each.max_timestamp for each in lost),
+        )
 
 
 class _Outcome(Enum):
@@ -53,11 +77,11 @@ class _Outcome(Enum):
 
 
 class _Checkpoint(NamedTuple):
-    """A range's checkpoint, with its open and aborted transactions as producer id and first offset."""
+    """A range's checkpoint, with its open and aborted transactions."""
 
     data: bytes
-    open: set[tuple[int, int]]
-    aborted: set[tuple[int, int]]
+    open: set[_Transaction]
+    aborted: set[_Transaction]
 
 
 async def plan_gaps(source: DeadlineBucket, point: State, lost: Iterable[RangeRow]) -> list[Gap]:
@@ -68,18 +92,7 @@ async def plan_gaps(source: DeadlineBucket, point: State, lost: Iterable[RangeRo
     gaps: list[Gap] = []
 
     async def plan_stream(stream_id: StreamId) -> None:
-        ranges, first = point.streams[stream_id].row().ranges, None
-        for index, each in enumerate(ranges):
-            if first is None and each.start in starts[stream_id]:
-                first = index
-            following = ranges[index + 1] if index + 1 < len(ranges) else None
-            if first is None or (following is not None and following.start in starts[stream_id]):
-                continue
-            before = ranges[first - 1] if first else None
-            # A gap that is too short for its markers takes the following range too, which has the missing ones.
-            if (gap := await _gap(source, point, before, ranges[first : index + 1], following)) is not None:
-                gaps.append(gap)
-                first = None
+        gaps.extend(await _stream_gaps(source, point, point.streams[stream_id].row().ranges, starts[stream_id]))
 
     await for_each(starts, plan_stream, READS_AT_ONCE)
     return sorted(gaps, key=lambda gap: (gap.filler.stream_id, gap.ranges[0].start))
@@ -103,52 +116,94 @@ async def fill(
     return kept, fillers
 
 
+async def _stream_gaps(
+    source: DeadlineBucket, point: State, ranges: Sequence[RangeRow], lost_starts: Collection[Offset]
+) -> list[Gap]:
+    """Return a gap for each run of a stream's lost ranges."""
+    gaps = []
+    before: RangeRow | None = None
+    run: list[RangeRow] = []
+    for span, following in zip_longest(ranges, ranges[1:]):
+        if run or span.start in lost_starts:
+            run.append(span)
+            if following is not None and following.start in lost_starts:
+                continue
+            gap = await _gap(source, point, before, run, following)
+            if gap is None:
+                continue  # the run takes the following range too, which has the markers that did not fit
+            gaps.append(gap)
+            run = []
+        before = span
+    return gaps
+
+
 async def _gap(
     source: DeadlineBucket, point: State, before: RangeRow | None, lost: Sequence[RangeRow], following: RangeRow | None
 ) -> Gap | None:
     """Return the gap of consecutive lost ranges, or None if it has fewer offsets than markers."""
-    stream_id, epoch, start, end = lost[0].stream_id, lost[-1].stream_epoch, lost[0].start, lost[-1].end
-    time_ms = max(each.max_timestamp for each in lost)
-    producers = ProducerStates(expiration_ms=sys.maxsize, producers_max=sys.maxsize, aborted_from=start)
-    outcomes: dict[tuple[int, int], _Outcome] = {}
+    hole = _Hole.of(lost)
+    producers = ProducerStates(expiration_ms=sys.maxsize, producers_max=sys.maxsize, aborted_from=hole.start)
+    outcomes: dict[_Transaction, _Outcome] = {}
     if before is not None and (earlier := await _read(source, before)).data:
-        producers.restore(earlier.data, start)
+        producers.restore(earlier.data, hole.start)
         outcomes = await _outcomes(source, earlier.open, [before, *lost], following)
-    losses, batches = [loss_of(point, stream_id, start, end)], list[Batch]()
-    for (producer_id, first_offset), outcome in outcomes.items():
-        if outcome is _Outcome.UNKNOWN:
-            losses.append(loss_of(point, stream_id, first_offset, start, is_transaction=True))
-        if outcome is _Outcome.OPEN or (outcome is _Outcome.UNKNOWN and following is None):
-            continue  # `log_ends` aborts what is open at the log's end
-        producer, offset = producers.find(producer_id), Offset(start + len(batches))
-        assert producer is not None
-        marker = Marker(max(producer.coordinator_epoch, 0), is_commit=outcome is _Outcome.COMMITTED)
-        data = bytearray(encode_marker(marker, producer_id=producer_id, producer_epoch=producer.epoch, now_ms=time_ms))
-        stamp(data, offset, epoch)
-        producers.end(read_batch_header(data), marker, offset, producer.active_ms)
-        batches.append(Batch(offset, offset, 1, time_ms, [data]))
-    if len(batches) > end - start:
+    markers = _end_transactions(hole, producers, outcomes, is_at_log_end=following is None)
+    if len(markers) > hole.end - hole.start:
         return None
-    for first in range(start + len(batches), end, _BATCH_OFFSETS_MAX):
-        count = min(_BATCH_OFFSETS_MAX, end - first)
-        empty = empty_batch(first, count, epoch, time_ms)
-        batches.append(Batch(Offset(first), Offset(first + count - 1), 0, time_ms, [empty]))
-    stream = point.streams[stream_id]
+    stream = point.streams[hole.stream_id]
     filler = StreamSlice(
-        stream_id=stream_id,
+        stream_id=hole.stream_id,
         topic_id=stream.topic_id,
         topic=point.stored_topics[stream.topic_id].name,
         partition=stream.partition,
-        stream_epoch=epoch,
-        batches=batches,
-        checkpoint=producers.snapshot(end, start),
+        stream_epoch=hole.epoch,
+        batches=[*markers, *_empty_batches(hole, hole.start + len(markers))],
+        checkpoint=producers.snapshot(hole.end, hole.start),
     )
-    return Gap(ranges=lost, filler=filler, losses=losses)
+    return Gap(ranges=lost, filler=filler, losses=_losses(point, hole, outcomes))
+
+
+def _end_transactions(
+    hole: _Hole, producers: ProducerStates, outcomes: Mapping[_Transaction, _Outcome], *, is_at_log_end: bool
+) -> list[Batch]:
+    """Return the markers with which a hole begins, and apply them to `producers`."""
+    markers: list[Batch] = []
+    for (producer_id, _), outcome in outcomes.items():
+        if outcome is _Outcome.OPEN or (outcome is _Outcome.UNKNOWN and is_at_log_end):
+            continue  # `log_ends` aborts what is open at the log's end
+        producer = producers.find(producer_id)
+        assert producer is not None
+        offset = Offset(hole.start + len(markers))
+        marker = Marker(max(producer.coordinator_epoch, 0), is_commit=outcome is _Outcome.COMMITTED)
+        data = bytearray(
+            encode_marker(marker, producer_id=producer_id, producer_epoch=producer.epoch, now_ms=hole.time_ms)
+        )
+        stamp(data, offset, hole.epoch)
+        producers.end(read_batch_header(data), marker, offset, producer.active_ms)
+        markers.append(Batch(offset, offset, 1, hole.time_ms, [data]))
+    return markers
+
+
+def _empty_batches(hole: _Hole, start: int) -> Iterator[Batch]:
+    """Yield the batches that cover a hole from `start` on."""
+    for first in range(start, hole.end, _BATCH_OFFSETS_MAX):
+        count = min(_BATCH_OFFSETS_MAX, hole.end - first)
+        data = empty_batch(first, count, hole.epoch, hole.time_ms)
+        yield Batch(Offset(first), Offset(first + count - 1), 0, hole.time_ms, [data])
+
+
+def _losses(point: State, hole: _Hole, outcomes: Mapping[_Transaction, _Outcome]) -> list[Loss]:
+    """Return the loss of a hole's own records, and of the earlier ones whose transaction has no known outcome."""
+    losses = [loss_of(point, hole.stream_id, hole.start, hole.end)]
+    for (_, first_offset), outcome in outcomes.items():
+        if outcome is _Outcome.UNKNOWN:
+            losses.append(loss_of(point, hole.stream_id, first_offset, hole.start, is_transaction=True))
+    return losses
 
 
 async def _outcomes(
-    source: DeadlineBucket, opened: set[tuple[int, int]], ranges: Sequence[RangeRow], following: RangeRow | None
-) -> dict[tuple[int, int], _Outcome]:
+    source: DeadlineBucket, opened: set[_Transaction], ranges: Sequence[RangeRow], following: RangeRow | None
+) -> dict[_Transaction, _Outcome]:
     """Return the outcomes of the transactions that are open after `ranges[0]`, in the order of their new markers.
 
     SAFETY: consumers apply a marker to every transaction of its producer that began before it. So a producer whose next
@@ -164,7 +219,7 @@ async def _outcomes(
     return {each: _Outcome.OPEN if each in continued else _outcome(each, inside) for each in in_order}
 
 
-def _outcome(transaction: tuple[int, int], inside: Iterable[tuple[bool, _Checkpoint | None]]) -> _Outcome:
+def _outcome(transaction: _Transaction, inside: Iterable[tuple[bool, _Checkpoint | None]]) -> _Outcome:
     """Follow a transaction through the lost ranges' checkpoints. Each comes with whether the leader was still the same.
 
     SAFETY: a checkpoint omits a committed transaction, but so does one of a leader that started without producer state.
