@@ -8,6 +8,8 @@
    some clients cannot pass. A fetch at an offset in the gap waits as at the log's end.
 4. Before the first batch that it accepts, the leader covers the gap with empty batches of its own leader epoch. So clients
    still detect that the earlier epoch was truncated.
+5. Once the bucket has those batches, OffsetFetch serves a commit at the gap's start as its end. A commit inside the gap is
+   served as it is, with its leader epoch: that tells the consumer that it has read lost records.
 
 Internal topics get no gap, because only their coordinators use the offsets. Nor do the topics that a link writes, whose
 offsets belong to its source.
@@ -36,6 +38,20 @@ def of_partition(state: StateTables, topic: str, index: int) -> Gaps:
     """Return the gaps of a partition, which need not exist."""
     streams = state.stored_topics[state.topic_ids[topic]].streams if topic in state.topic_ids else ()
     return of_stream(state, streams[index]) if 0 <= index < len(streams) else ()
+
+
+def exist(state: StateTables) -> bool:
+    """Whether any stream has a gap."""
+    return bool(OFFSET_GAPS.read(state))
+
+
+def passed_gap_end(state: StateTables, topic: str, index: int, offset: int) -> int | None:
+    """Return the end of the gap that starts at this offset of a partition, if there is one and the bucket covers it."""
+    end = dict(of_partition(state, topic, index)).get(offset)
+    if end is None:
+        return None
+    stream_id = state.stored_topics[state.topic_ids[topic]].streams[index]
+    return end if end <= state.streams[stream_id].committed_end else None
 
 
 def last(state: StateTables, stream_id: int) -> range:

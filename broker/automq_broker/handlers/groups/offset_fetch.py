@@ -13,22 +13,26 @@ COORDINATOR_LOAD_IN_PROGRESS, so that no consumer starts from an offset that is 
 topics, and other clusters' links get the offsets.
 
 Differences from Kafka: versions 2-7 repeat the error in every partition if the coordinator is elsewhere, loading or not
-available. Otherwise aiokafka would conclude that nothing is committed.
+available. Otherwise aiokafka would conclude that nothing is committed. A commit at the start of an offset gap that the log
+has passed is served as the gap's end (`metadata.offset_gaps`).
 """
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from automq_broker.groups import messages
 from automq_broker.groups.offsets_topic import GROUPS_TOPIC
-from automq_broker.groups.record_values import NO_TOPIC_ID
+from automq_broker.groups.record_values import NO_TOPIC_ID, CommittedOffset
 from automq_broker.handlers.authorization import Operation, group_named, topic_named
 from automq_broker.handlers.groups.group_rows import GROUP_COST, respond_per_group
 from automq_broker.handlers.groups.offset_rows import TOPIC_IDS_FROM, OffsetRowEncoder, row_encoder
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps, mapped
 from automq_broker.link.source import LINK_CLIENT_ID
+from automq_broker.log.epochs import UNDEFINED_EPOCH
+from automq_broker.metadata import offset_gaps
 from automq_broker.wire.apis.k09_offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -50,6 +54,7 @@ _COORDINATOR_ERRORS = (
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
 )
 _TOPIC_COST = 3
+_GAP_COST = 5
 _TOPICS_PER_STEP = 64
 _ROW_BYTES_PER_COST = 200
 
@@ -185,7 +190,7 @@ def _named_topics(
                 error_rows.append(head + (yield from encoder.without_offsets(indexes, errors[name])))
                 continue
             topic_id = topic.topic_id if is_by_id else context.services.metadata.state.topic_ids.get(name, NO_TOPIC_ID)
-            offsets = answer.offsets.get(name, {})
+            offsets = yield from _past_gaps(name, answer.offsets.get(name, {}), context)
             rows.append(head + (yield from encoder.partitions(indexes, offsets, topic_id, unstable.get(name, ()))))
     return error_rows if answer.error else rows + error_rows
 
@@ -206,9 +211,29 @@ def _all_topics(
             continue
         indexes = [index for index, value in offsets.items() if value.is_of(topic_id)]
         if indexes and context.would_allow(Operation.DESCRIBE, topic_named(name)):
-            partitions = yield from encoder.partitions(indexes, offsets, topic_id, unstable.get(name, ()))
+            served = yield from _past_gaps(name, offsets, context)
+            partitions = yield from encoder.partitions(indexes, served, topic_id, unstable.get(name, ()))
             rows.append(encoder.topic(name, topic_id) + partitions)
     return rows
+
+
+def _past_gaps(
+    topic: str, offsets: Mapping[int, CommittedOffset], context: "RequestContext"
+) -> Steps[Mapping[int, CommittedOffset]]:
+    """Return a topic's offsets as they are served. The stored ones do not change.
+
+    SAFETY: a moved offset has no leader epoch. The committed epoch ends at the gap's start, so a consumer would take the
+    gap for a truncation and go back.
+    """
+    if not offset_gaps.exist(context.services.metadata.state):
+        return offsets
+    served = dict(offsets)
+    for index, value in offsets.items():
+        end = offset_gaps.passed_gap_end(context.services.metadata.state, topic, index, value.offset)
+        if end is not None:
+            served[index] = replace(value, offset=end, leader_epoch=UNDEFINED_EPOCH)
+        yield _GAP_COST
+    return served
 
 
 def _unstable_by_topic(answer: messages.FetchAnswer) -> dict[str, set[int]]:

@@ -15,6 +15,8 @@ from automq_broker.contract.tables import PartitionOffsets
 from automq_broker.engine.txn_index import marker_scan
 from automq_broker.handlers.configs import gaps_resource
 from automq_broker.handlers.fetch import fetch
+from automq_broker.handlers.groups.offset_fetch import offset_fetch
+from automq_broker.handlers.groups.offsets import offset_commit
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import finish
 from automq_broker.metadata import json_rows, links, offset_gaps
@@ -27,11 +29,14 @@ from automq_broker.shares.config import DeliveryConfig
 from automq_broker.shares.messages import ShareState
 from automq_broker.shares.partition import SharePartition
 from automq_broker.wire import records
+from automq_broker.wire.apis import k08_offset_commit as k08
+from automq_broker.wire.apis import k09_offset_fetch as k09
 from automq_broker.wire.apis.k00_produce import PartitionProduceData
 from automq_broker.wire.apis.k01_fetch import FetchPartition, FetchRequest, FetchTopic
 from automq_broker.wire.batches import empty_batch
 from automq_broker.wire.codes import ErrorCode
 from automq_broker.wire.produce import AcceptedRows, as_batches
+from fakes.engine import handler_context
 from fakes.engine.engine_world import CAPACITY_BYTES, World
 from fakes.engine.moves_world import one_batch
 from fakes.engine.transactions import marker
@@ -39,6 +44,7 @@ from fakes.storage.memory_wal import Platter
 from fakes.virtual_time import run_virtual
 from unit_broker.engine.cleaner.cleaner_support import SMALL, opened, put, read, upload
 from unit_broker.handlers.fetch.cold_fetch_support import context_of
+from unit_broker.handlers.transactions.transacting_support import with_groups
 
 NEXT = 1 + GAP_OFFSETS
 """The offset after the gap of a partition that had uploaded one record."""
@@ -102,6 +108,38 @@ def test_a_consumer_in_the_gap_waits_and_never_gets_only_empty_batches(offset, m
         assert not waiting.done()
         await put(life, partition, {b"k": b"new"})
         assert await waiting == (0, [(1, 0), (NEXT, 1)][offset == NEXT :])
+
+    after_a_loss(work)
+
+
+@pytest.mark.parametrize("topics", [None, [k09.OffsetFetchRequestTopics(name="t", partition_indexes=[0])]])
+def test_a_commit_at_the_start_of_a_passed_gap_is_served_as_its_end_and_stays_stored(topics):
+    async def work(_, life, partition):
+        context = dataclasses.replace(handler_context.context_of(life), api_version=9)
+        await with_groups(life, context)
+
+        async def commit(offset):
+            row = k08.OffsetCommitRequestPartition(
+                committed_offset=offset, committed_leader_epoch=0, committed_metadata="own"
+            )
+            topic = k08.OffsetCommitRequestTopic(name="t", partitions=[row])
+            request = k08.OffsetCommitRequest(group_id="g", generation_id_or_member_epoch=-1, topics=[topic])
+            await handler_context.response_of(offset_commit(request, context))
+
+        def served():
+            request = k09.OffsetFetchRequest(groups=[k09.OffsetFetchRequestGroup(group_id="g", topics=topics)])
+            (row,) = handler_context.received_now(offset_fetch, request, context).groups[0].topics[0].partitions
+            return row.committed_offset, row.committed_leader_epoch, row.metadata
+
+        await commit(1)
+        assert served() == (1, 0, "own")
+        await put(life, partition, {b"k": b"new"})
+        await upload(life)
+        assert served() == (NEXT, -1, "own")
+        assert list(context.services.groups.committed_offsets()) == [("g", "t", 0, 1)]
+        for offset in (0, 3, NEXT, NEXT + 1):
+            await commit(offset)
+            assert served() == (offset, 0, "own")
 
     after_a_loss(work)
 
