@@ -12,6 +12,7 @@ from automq_broker.commands.common.bucket_access import bucket_at, run_offline
 from automq_broker.commands.common.copy_options import check_directory, check_point, place
 from automq_broker.commands.common.output import Bar, copy_progress, print_json, size_text, time_text
 from automq_broker.contract.local import CLUSTER_FILE
+from automq_broker.contract.offset_gaps import CONSUMER_ADVICE
 from automq_broker.contract.private_files import make_private_directory
 from automq_broker.contract.restore import EXIT_DAMAGED, EXIT_RESTORED_WITH_LOSS, RELEASE_COMMAND
 from automq_broker.kernel.errors import Refused
@@ -166,6 +167,7 @@ def _print(result: "RestoreResult") -> None:
     )
     if result.gap_offsets:
         click.echo(f"New records skip at least {result.gap_offsets} offsets in each partition.")
+        click.echo(CONSUMER_ADVICE)
     if result.regional_topics:
         needs = "brokers in two zones, a regional broker" if result.has_copies else "a regional broker"
         click.echo(f"Regional topics: {result.regional_topics}. They need {needs}, or automq.durability=zonal.")

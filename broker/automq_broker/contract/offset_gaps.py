@@ -18,6 +18,13 @@ UNCOMMITTED_OFFSETS_MAX: Final = 100_000_000
 GAP_OFFSETS: Final = 1 << 27
 """The size of the gap after a lost WAL, and the least size of any gap. SAFETY: it exceeds UNCOMMITTED_OFFSETS_MAX."""
 
+CONSUMER_ADVICE: Final = (
+    "Consumers that do work for each missing offset, such as Faust and Parallel Consumer, can stall or run out of memory "
+    "at this gap. Before producers resume, let them read to the end, stop them, and run "
+    "`automq group reset-offsets GROUP --topic TOPIC --to after-gap --execute`."
+)
+"""What every command that leaves a gap prints."""
+
 OFFSETS_PER_S: Final = 1_000_000
 """The assumed limit for the average rate of one partition since its end was last known."""
 

@@ -138,7 +138,7 @@ async def carry_out(
     return head, state
 
 
-def _lost_ends(plan: RescuePlan) -> dict[int, tuple[int, int]]:
+def lost_ends(plan: RescuePlan) -> dict[int, tuple[int, int]]:
     """Return the gaps of the streams that continue in a WAL which ends before the older metadata's committed end."""
     if (older := plan.older) is None:
         return {}
@@ -181,7 +181,7 @@ async def build(bucket: Bucket, plan: RescuePlan, filled: list[_Filled], now_ms:
     keep_points(state, plan.points, now_ms)
     for default in durability.kept_default(plan.older) if plan.older else ():
         state.replay(default)
-    for gaps in offset_gaps.added(state, _lost_ends(plan)):
+    for gaps in offset_gaps.added(state, lost_ends(plan)):
         state.replay(gaps)
     for record in producer_id_floors.raised(state, state.streams.values()):  # nothing proves that a log is complete
         state.replay(record)

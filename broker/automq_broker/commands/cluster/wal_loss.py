@@ -17,7 +17,7 @@ from automq_broker.commands.group import ahead
 from automq_broker.contract import admin
 from automq_broker.contract.admin import refusals
 from automq_broker.contract.durability import Durability
-from automq_broker.contract.offset_gaps import GAP_OFFSETS
+from automq_broker.contract.offset_gaps import CONSUMER_ADVICE, GAP_OFFSETS
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 
@@ -241,7 +241,7 @@ def _report(
     if unlisted:
         echo(f"and {unlisted} more, which the search for groups leaves out")
     if any(each.continues_at is not None for _, each in lost):
-        echo("", f"New records skip at least {GAP_OFFSETS} offsets, so consumers miss none of them.")
+        echo("", f"New records skip at least {GAP_OFFSETS} offsets, so consumers miss none of them.", CONSUMER_ADVICE)
     if limits:
         found = _groups(client, cluster, limits)
         echo("", *(found.lines() if found else ()))

@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from automq_broker.commands.common.bucket_access import opened_bucket, refuse_running_brokers, run_offline
-from automq_broker.commands.common.output import Bar, print_json, print_table, progress
+from automq_broker.commands.common.output import Bar, echo, print_json, print_table, progress
 from automq_broker.commands.common.settings_options import settings_options
 from automq_broker.commands.common.wal_location import broker_settings, brokers_of_up, with_bucket_of_up
 from automq_broker.commands.rescue.wal_discovery import DiscoveredWals, discover_wals
+from automq_broker.contract.offset_gaps import CONSUMER_ADVICE
 from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import Refused
 from automq_broker.settings import Settings
@@ -231,6 +232,8 @@ async def _check(bucket: "Bucket") -> None:
 
 
 def _print_plan(plan: "RescuePlan", survey: "Survey", wal_note: str) -> None:
+    from automq_broker.offline.rebuild import lost_ends  # noqa: PLC0415
+
     print_table(
         "Rescue",
         ("what", "found"),
@@ -248,6 +251,8 @@ def _print_plan(plan: "RescuePlan", survey: "Survey", wal_note: str) -> None:
     _print_list("Lost records (consumers skip them)", plan.losses)
     _print_list("Left out", tuple(f"{one.subject}: {one.reason}" for one in plan.left_out))
     _print_list("Notes", plan.notes)
+    if lost_ends(plan):
+        echo("New records skip the offsets that were lost at the ends of partitions.", CONSUMER_ADVICE)
 
 
 def _topic_cells(plan: "RescuePlan", topic: Any) -> tuple[object, ...]:

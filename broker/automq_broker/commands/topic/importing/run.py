@@ -32,6 +32,7 @@ from automq_broker.commands.common.settings_options import settings_from
 from automq_broker.commands.common.wal_location import with_bucket_of_up
 from automq_broker.contract import admin
 from automq_broker.contract.admin.imports import ImportState
+from automq_broker.contract.offset_gaps import CONSUMER_ADVICE
 from automq_broker.contract.restore import EXIT_DAMAGED
 from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.errors import Corrupt, Refused, Retry
@@ -189,7 +190,7 @@ def _print(importer: Importer, options: Options, *, is_repeat: bool, seconds: fl
     if dropped:
         echo(f"The new topic has no table, so it lacks these configs: {', '.join(dropped)}")
     if importer.has_gap:
-        echo("New records skip the offsets that the topic may have used since the point.")
+        echo("New records skip the offsets that the topic may have used since the point.", CONSUMER_ADVICE)
     _print_missing(options.name, name, missing)
     echo(f"Its records do not expire until you run: {shell_command('automq topic release', name)}")
 
