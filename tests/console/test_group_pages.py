@@ -60,10 +60,37 @@ def test_a_reset_is_refused_if_the_group_has_changed_since_the_preview(page: Pag
     press(page, "Reset")
     expect(refusal).to_contain_text("offsets have changed")
     assert visit.ask("group", group=group)["lag"] == 3
+    press(page, "Preview")
+    expect(column(page, "Preview", 4)).to_have_text(["7 read again"])
     visit.ask("delete-group", group=group)
     press(page, "Reset")
     expect(refusal).to_contain_text("The group was deleted after the preview")
     assert visit.status("group", group=group) == 404
+
+
+def test_a_reset_shows_its_time_in_utc_and_warns_of_an_offset_outside_the_log(
+    page: Page, world: World, visit: Visit
+) -> None:
+    topic, group = world.topic(configs={"retention.ms": "-1"}), world.group()
+    world.append(topic, batch(10))
+    reset = {"group": group, "topic": topic, "offsets": [[0, 4]]}
+    wait_until(lambda: visit.status("reset-offsets", **reset) == 200, 60, "the group is loaded")
+    go(page, visit, f"group?name={group}")
+    press(page, "Reset offsets")
+    dialog = page.get_by_role("dialog")
+    page.get_by_label("Reset to").select_option("offset")
+    page.get_by_label("Offset", exact=True).fill("11")
+    press(page, "Preview")
+    expect(dialog).to_contain_text("Partition 0 ends before offset 11")
+    expect(dialog).to_contain_text("skips up to 6 records, and repeats up to 0")
+    page.get_by_label("Reset to").select_option("at_time")
+    page.get_by_label("Local time").fill("2999-01-01T12:00")
+    press(page, "Preview")
+    expect(dialog.get_by_role("alert")).to_contain_text("is in the future")
+    page.get_by_label("Local time").fill("2001-01-15T12:00")
+    press(page, "Preview")
+    in_utc = page.evaluate("new Date('2001-01-15T12:00').toISOString()")
+    expect(dialog).to_contain_text(f"The time is {in_utc}. The group skips up to 0 records, and repeats up to 4.")
 
 
 def test_a_user_is_told_that_groups_may_be_hidden_and_learns_no_hidden_name(page: Page, secured: SecuredBroker) -> None:

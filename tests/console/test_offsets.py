@@ -125,6 +125,25 @@ def test_a_time_is_the_first_record_from_then_on_or_the_end(world: World, topic:
         assert [row["at_time"] for row in rows] == offsets
 
 
+def test_a_preview_counts_what_a_group_without_a_commit_skips(world: World, topic: str) -> None:
+    group = world.group()
+    ask(world, "reset-offsets", group=group, topic=topic, offsets=[(1, 7)])
+    assert ask(world, "reset-preview", group=group, topic=topic, to="offset", offset=6)["moves"] == [
+        {"partition": 0, "before": None, "after": 6, "skipped": 2, "repeated": 0},
+        {"partition": 1, "before": 7, "after": 6, "skipped": 0, "repeated": 1},
+    ]
+    with pytest.raises(Refused, match="far beyond the end"):
+        ask(world, "reset-preview", group=group, topic=topic, to="offset", offset=BASE_TIME_MS)
+    with pytest.raises(Retry, match="no leader"):
+        ask(world, "reset-preview", OFFSETS_MOVED, group=group, topic=topic, to="end")
+
+
+def test_a_preview_refuses_a_time_after_records_without_a_timestamp(world: World, topic: str, group: str) -> None:
+    world.append(topic, encode_batch([Record(timestamp=-1, key=None, value=b"v", headers=[])]), 1)
+    with pytest.raises(Refused, match=f"before offset 11 of {topic}-1 have no timestamp"):
+        ask(world, "reset-preview", group=group, topic=topic, to="at_time", time="0s")
+
+
 def test_a_reset_with_an_outdated_preview_moves_no_partition(world: World, topic: str, group: str) -> None:
     for outdated in ((0, 3), (0, 11), (2, 0)):
         with pytest.raises(Refused, match="preview"):

@@ -302,7 +302,7 @@ def test_a_hostile_group_shows_its_member_and_is_reset_once_that_left(page: Page
     page.get_by_label("Reset to").select_option("offset")
     page.get_by_label("Offset", exact=True).fill("20")
     press(page, "Preview")
-    expect(column(page, "Preview", 4)).to_have_text(["10 skipped", "unchanged", "10 read again"])
+    expect(column(page, "Preview", 4)).to_have_text(["10 skipped", "none", "10 read again"])
     press(page, "Reset")
     expect(column(page, "Partitions", 5)).to_have_text(["380"] * 3)
     with consumer(up, HOSTILE) as client:

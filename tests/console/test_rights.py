@@ -46,6 +46,7 @@ GUARDED = {
     "records": {"topic": "secret", "ranges": [[0, 0, 1]]},
     "send": {"topic": "secret", "value": "x"},
     "group": {"group": "secret"},
+    "reset-preview": {"group": "secret", "topic": "secret", "to": "start"},
     "reset-offsets": {"group": "secret", "topic": "secret", "offsets": [[0, 0]]},
     "topic-groups": {"topic": "secret"},
     "topic-durability": {"topic": "secret"},

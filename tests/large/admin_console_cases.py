@@ -45,7 +45,7 @@ def all_groups_and_those_of_a_topic(large):
     assert {each["name"] for each in readers} & set(GROUPS) == set(GROUPS[:2])
 
 
-@covers(*console_calls("group", "reset-offsets", "delete-group"))
+@covers(*console_calls("group", "reset-preview", "reset-offsets", "delete-group"))
 def group_of_many_topics(large):
     visitor, topics = Visitor(large), TOPICS[:1500]
     offsets = [{"partition_index": index, "committed_offset": 0} for index in PARTITIONS]
@@ -54,6 +54,7 @@ def group_of_many_topics(large):
     )
     with large.measuring():
         rows = visitor.ask("group", group="shown")["partitions"]
+        visitor.ask("reset-preview", group="shown", topic=rows[0]["topic"], to="end")
         visitor.ask("reset-offsets", group="shown", topic=rows[0]["topic"], offsets=[(0, rows[0]["end"])])
     # The coordinator lists the tombstones of one group in one step.
     with large.measuring(lines_max=50 * len(rows)):

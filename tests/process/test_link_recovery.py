@@ -128,7 +128,7 @@ def test_a_migration_from_a_start_time_keeps_all_keys_of_a_compacted_topic(sites
             producer.produce(topic, b"value", key, timestamp=timestamp)
     assert producer.flush(30) == 0
 
-    settings = ("old", "--source", east.broker.bootstrap, "--topics", "events|schemas", "--from", "1970-01-02")
+    settings = ("old", "--source", east.broker.bootstrap, "--topics", "events|schemas", "--from", "1970-01-02T00:00Z")
     checked = west.link("check", *settings)
     assert "leaves out 1 offset of events" in checked
     assert "copied whole, whatever the start time: schemas" in checked

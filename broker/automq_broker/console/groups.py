@@ -84,7 +84,7 @@ async def _visibility(client: Client) -> Json:
 async def describe(client: Client, request: GroupRequest) -> Json:
     """Describe a group: its members, its position in each partition, and why it lags."""
     address = await coordinator_of(client, request.group)
-    row, committed = await _current(client, address, request.group)
+    row, committed = await current(client, address, request.group)
     found = await members(client, address, request.group, row.group_type)
     return {
         **await details(client, address, row, committed, found or []),
@@ -93,7 +93,7 @@ async def describe(client: Client, request: GroupRequest) -> Json:
     }
 
 
-async def _current(client: Client, coordinator: Address, group: str) -> tuple[Any, Positions]:
+async def current(client: Client, coordinator: Address, group: str) -> tuple[Any, Positions]:
     """Return a group's ListGroups entry and its positions. Raises ClientFault if it does not exist."""
     listed = await client.send_request(ListGroupsRequest(), coordinator)
     row = next((each for each in listed.groups if each.group_id == group), None)
@@ -170,7 +170,7 @@ async def _check_in_range(client: Client, request: Reset) -> None:
 async def _check_unchanged(client: Client, coordinator: Address, request: Reset) -> None:
     """Raise an error unless the group still is as the preview showed it. A commit would create a deleted group again."""
     try:
-        row, committed = await _current(client, coordinator, request.group)
+        row, committed = await current(client, coordinator, request.group)
     except ClientFault as fault:
         if fault.code != ErrorCode.GROUP_ID_NOT_FOUND:
             raise

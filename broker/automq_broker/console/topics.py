@@ -7,9 +7,11 @@ from pydantic import Field
 from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.console.kafka.client import TIMEOUT_MS, Client, TopicPartition, leaders
 from automq_broker.console.kafka.offsets import EARLIEST, LATEST, list_offsets
+from automq_broker.console.offset_gaps import gaps_of
 from automq_broker.console.rights import denied_on_topic
 from automq_broker.console.values import ROW_COST, EmptyRequest, Index, Json, Name, Offset, TopicRequest
 from automq_broker.contract.durability import REPLICAS_MAX
+from automq_broker.contract.offset_gaps import may_have_gap
 from automq_broker.kafka_client.connection import checked, checked_topic
 from automq_broker.kernel.steps import mapped
 from automq_broker.wire.apis.k19_create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
@@ -53,7 +55,10 @@ def _summary(topic: Any) -> Json:
 
 
 async def partitions(client: Client, request: Partitions) -> Json:
-    """Return the leader and offsets of each partition. Offsets are null if no leader reports them."""
+    """Return the leader and offsets of each partition. Offsets are null if no leader reports them.
+
+    A partition that has passed offset gaps has them in `gaps`.
+    """
     metadata = await client.topic(request.topic, with_rights=True)
     served = await leaders(metadata)
     starts = await list_offsets(client, served, EARLIEST)
@@ -62,6 +67,7 @@ async def partitions(client: Client, request: Partitions) -> Json:
     high_watermarks = await list_offsets(client, answering, LATEST)
     ends = await list_offsets(client, answering, LATEST, is_stable=True) if is_stable else high_watermarks
     timed = {} if request.time_ms is None else await list_offsets(client, served, request.time_ms, is_stable=is_stable)
+    gaps = await gaps_of(client, [request.topic] if may_have_gap(0, max(ends.values(), default=0)) else [])
 
     def described(row: Any) -> Json:
         key = TopicPartition(request.topic, row.partition_index)
@@ -71,6 +77,7 @@ async def partitions(client: Client, request: Partitions) -> Json:
             "start": starts.get(key),
             "end": ends.get(key),
             "at_time": ends.get(key) if timed.get(key) == -1 else timed.get(key),
+            **({"gaps": gaps[key]} if key in gaps else {}),
         } | ({"held_back": max(0, high_watermarks.get(key, 0) - ends[key])} if is_stable and key in ends else {})
 
     topic = metadata.topics[0]

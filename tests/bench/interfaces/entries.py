@@ -194,6 +194,7 @@ PARTS: dict[str, list[Step]] = {
         read_all("console topic-groups", body=_ONE),
         change_all("automq group reset-offsets wide-reader --topic wide --to latest --execute"),
         change_all("automq group undo-reset wide-reader"),
+        read_all("console reset-preview", body=_WIDE | {"group": "wide-reader", "to": "start"}),
         change_all("console reset-offsets", body=lambda site: _WIDE | {
             "group": "wide-reader", "offsets": [(n, 1) for n in range(site.sizes["wide"])]}),
         change_all("console delete-group", body={"group": "wide-reader"}),

@@ -1,12 +1,11 @@
 """The `automq cluster` subcommands that show brokers, partition moves, WAL recoveries and the decision log."""
 
-import time
-
 import click
 from rich.text import Text
 
 from automq_broker.commands.cluster.options import client_options, show, table
 from automq_broker.commands.common.admin_client import AdminClient
+from automq_broker.commands.common.output import time_text
 from automq_broker.contract import admin
 from automq_broker.kernel.addresses import host_and_port
 
@@ -103,8 +102,5 @@ Examples:
 def decisions(client: AdminClient, as_json: bool) -> None:
     """List a broker's recent decisions, newest first."""
     found = client.send_request(admin.DECISIONS, admin.Decisions)
-    rows = [
-        (time.strftime("%H:%M:%S", time.localtime(each.at_ms / 1000)), each.subject, each.decision, each.reason)
-        for each in found.decisions
-    ]
+    rows = [(time_text(each.at_ms), each.subject, each.decision, each.reason) for each in found.decisions]
     show(found, as_json, table(("Time", "About", "Decision", "Reason"), rows) if rows else "No recent decisions.")

@@ -11,11 +11,15 @@ from automq_broker.contract.offset_gaps import PREFIX, Gaps, decode, may_have_ga
 from automq_broker.kernel.errors import Refused
 
 
+def all_gaps(cluster: Cluster, admin: Any, topic: str) -> defaultdict[int, Gaps]:
+    """Return the gaps by partition. Raises Refused."""
+    entries = read_resource(cluster, admin, PREFIX + topic)
+    return defaultdict(tuple, {int(number): decode(text) for number, text in entries.items()})
+
+
 def gaps_between(cluster: Cluster, admin: Any, topic: str, spans: Iterable[tuple[int, int]]) -> defaultdict[int, Gaps]:
     """Return the gaps by partition, if one of these (start, end) pairs may contain one and the broker can tell."""
-    found = defaultdict[int, Gaps](tuple)
     if any(may_have_gap(*each) for each in spans):
         with suppress(Refused):  # Kafka lacks the resource
-            entries = read_resource(cluster, admin, PREFIX + topic)
-            found.update({int(number): decode(text) for number, text in entries.items()})
-    return found
+            return all_gaps(cluster, admin, topic)
+    return defaultdict(tuple)

@@ -8,7 +8,6 @@ import sys
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from datetime import UTC, datetime
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -16,6 +15,7 @@ import click
 
 from automq_broker.contract.terminal import printable
 from automq_broker.kernel.errors import Refused
+from automq_broker.kernel.times import utc_text
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -212,7 +212,7 @@ def time_text(time_ms: int) -> str:
     if time_ms < 0:
         return "-"
     try:
-        return datetime.fromtimestamp(time_ms / 1000, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
+        return utc_text(time_ms)
     except (OverflowError, ValueError, OSError):
         return f"{time_ms} ms"
 

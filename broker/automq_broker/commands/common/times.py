@@ -1,28 +1,27 @@
-"""Parses the points in time that options such as --since take."""
+"""The type of every option that takes a point in time, such as --since. `kernel.times` has the rules."""
 
-import re
+import math
 import time
-from datetime import UTC, datetime
 from typing import Final
 
 import click
 
-TIME_HELP: Final = "such as 2026-05-01T12:00:00Z, or 30m, 2h or 1d ago"
+from automq_broker.kernel import times
 
-_AGO: Final = re.compile(r"([0-9]{1,6}) ?([smhd])(?: ago)?")
-_UNIT_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
+TIME_HELP: Final = times.EXAMPLES
+
+
+def now_ms() -> int:
+    """Return the epoch milliseconds of this machine's clock."""
+    return math.ceil(time.time() * 1000)
 
 
 def past_ms(text: str) -> int:
-    """Return the epoch milliseconds of an age, or of an ISO 8601 time with a zone."""
-    if match := _AGO.fullmatch(text.strip()):
-        return max(0, round((time.time() - int(match[1]) * _UNIT_S[match[2]]) * 1000))
+    """Return the epoch milliseconds of an option's value. Unless that is written in UTC, print it so on stderr."""
     try:
-        moment = datetime.fromisoformat(text.strip())
-    except ValueError:
-        raise click.BadParameter(f"{text!r} is not a time {TIME_HELP}") from None
-    if moment.tzinfo is None:  # a guess would delete or undo hours too much
-        raise click.BadParameter(f"{text!r} has no time zone; write {moment.isoformat()}Z for UTC, or add an offset")
-    if moment > datetime.now(UTC):
-        raise click.BadParameter(f"{text!r} is in the future")
-    return max(0, round(moment.timestamp() * 1000))
+        time_ms = times.parse(text, now_ms())
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+    if not text.endswith("Z"):
+        click.echo(f"The time {text!r} is {times.utc_text(time_ms)}.", err=True)
+    return time_ms

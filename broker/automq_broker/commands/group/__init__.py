@@ -1,19 +1,16 @@
 """`automq group`: list, describe and delete the groups of a running cluster, reset their offsets, and undo that."""
 
-import re
 from collections.abc import Callable
-from datetime import datetime
 from typing import Any
 
 import click
 
 from automq_broker.commands.common.kafka_client import TIMEOUT_S, Cluster, cluster_options, explain, translating_errors
 from automq_broker.commands.common.output import age_text, counted, echo, print_json, print_table
-from automq_broker.commands.common.partitions import offsets_at, partitions_of
-from automq_broker.commands.common.retry import is_transient, with_retries
+from automq_broker.commands.common.partitions import partitions_of
 from automq_broker.commands.group import views as group_views
 from automq_broker.commands.group.ahead import command as ahead_command
-from automq_broker.commands.group.coordinator_client import CoordinatorClient
+from automq_broker.commands.group.reset_offsets import command as reset_offsets_command
 from automq_broker.commands.group.undo_reset import command as undo_reset_command
 from automq_broker.commands.topic.confirmation import confirm
 from automq_broker.kernel.errors import Refused
@@ -36,6 +33,7 @@ def command() -> None:
 
 
 command.add_command(ahead_command)
+command.add_command(reset_offsets_command)
 command.add_command(undo_reset_command)
 
 
@@ -124,72 +122,6 @@ def _headline(group: dict[str, Any]) -> str:
     return f"{group['state']}{protocol}, {count} {'member' if count == 1 else 'members'}"
 
 
-@command.command(
-    "reset-offsets",
-    epilog="""\b
-Examples:
-  automq group reset-offsets reports --topic orders --to earliest
-  automq group reset-offsets reports --topic orders --partition 0 --to 1500 --execute
-  automq group reset-offsets reports --topic orders --to 2026-05-01T00:00:00Z --execute
-""",
-)
-@click.argument("name")
-@click.option("--topic", required=True)
-@click.option(
-    "--partition", "wanted", type=click.IntRange(0), multiple=True, help="Reset only this partition. Can be repeated."
-)
-@click.option("--to", metavar="WHERE", help="earliest, latest, an offset, or a time like 2026-05-01T00:00:00Z.")
-@click.option("--offsets", multiple=True, metavar="PARTITION=OFFSET,...", help="Instead of --to and --partition.")
-@click.option("--execute", is_flag=True, help="Apply the reset. Without this option, only the plan is shown.")
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-@cluster_options
-def reset_offsets(
-    cluster: Cluster,
-    name: str,
-    topic: str,
-    wanted: tuple[int, ...],
-    to: str | None,
-    offsets: tuple[str, ...],
-    execute: bool,
-    as_json: bool,
-) -> None:
-    """Reset the offsets of a group without members.
-
-    An offset outside the log is replaced with the log's start or end offset.
-    """
-    exact = dict(_partition_and_offset(each) for word in offsets for each in word.split(","))
-    if bool(exact) == (to is not None) or (exact and wanted):
-        raise click.UsageError("give either --to, or --offsets without --partition")
-    cluster = cluster.with_deadline()
-    admin = CoordinatorClient(cluster)
-    partitions = _chosen(partitions_of(cluster, admin, topic), wanted or tuple(exact), topic)
-    low = offsets_at(cluster, admin, topic, partitions, "earliest")
-    high = offsets_at(cluster, admin, topic, partitions, "latest")
-    target = exact if to is None else _targets(cluster, admin, topic, partitions, to)
-    before = group_views.positions(cluster, admin, name)
-    if not before.exists:
-        echo(f"automq: there is no group {name!r} yet; setting offsets creates it as a consumer group", err=True)
-    after = {each: min(max(target[each], low[each]), high[each]) for each in partitions}
-    if outside := sum(after[each] != exact[each] for each in exact):
-        echo(f"warning: {outside} of the offsets are outside the log; `automq topic undelete` may help", err=True)
-    rows = [
-        {"topic": topic, "partition": each, "before": before.offsets.get((topic, each)), "after": after[each]}
-        for each in partitions
-    ]
-    if execute and before.is_share:
-        from automq_broker.commands.group.non_consumer_groups import set_start_offsets  # noqa: PLC0415 - commands start fast
-
-        set_start_offsets(cluster, name, topic, after)
-    elif execute:
-        _move(cluster, admin, name, topic, after)
-    if as_json:
-        print_json({"group": name, "is_done": execute, "partitions": rows})
-        return
-    echo(f"Group {name}")
-    print_table("", ("topic", "partition ", "before ", "after "), (row.values() for row in rows))
-    echo("Done." if execute else "Nothing was changed. Add --execute to apply the reset.")
-
-
 @command.command(epilog="\b\nExamples:\n  automq group delete reports --yes")
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
@@ -273,48 +205,3 @@ def _internal_topics(admin: Any) -> list[str]:
     names = sorted(INTERNAL_TOPICS.keys() & admin.list_topics(timeout=TIMEOUT_S).topics)
     described = admin.describe_topics(TopicCollection(names), request_timeout=TIMEOUT_S) if names else {}
     return [name for name, found in described.items() if found.result(TIMEOUT_S).is_internal]
-
-
-def _chosen(partitions: dict[int, int], wanted: tuple[int, ...], topic: str) -> list[int]:
-    for number in wanted:
-        if number not in partitions:
-            raise Refused(f"topic {topic} has no partition {number}; it has {len(partitions)}")
-    return sorted(set(wanted) or partitions)
-
-
-def _partition_and_offset(text: str) -> tuple[int, int]:
-    if (found := re.fullmatch(r"([0-9]{1,9})=([0-9]{1,18})", text)) is None:
-        raise click.UsageError(f"--offsets {text!r} is not PARTITION=OFFSET")
-    return int(found[1]), int(found[2])
-
-
-def _targets(cluster: Cluster, admin: Any, topic: str, partitions: list[int], to: str) -> dict[int, int]:
-    if to.isdecimal():
-        return dict.fromkeys(partitions, int(to))
-    if to in ("earliest", "latest"):
-        return offsets_at(cluster, admin, topic, partitions, to)
-    try:
-        time_ms = int(datetime.fromisoformat(to).timestamp() * 1000)
-    except ValueError:
-        raise click.UsageError(
-            f"--to {to!r}: earliest, latest, an offset, or a time like 2026-05-01T00:00:00Z"
-        ) from None
-    # Negative timestamps are special values in ListOffsets
-    return offsets_at(cluster, admin, topic, partitions, max(0, time_ms))
-
-
-def _move(cluster: Cluster, admin: Any, name: str, topic: str, offsets: dict[int, int]) -> None:
-    from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition  # noqa: PLC0415 - an optional extra
-
-    wanted = [TopicPartition(topic, number, offset) for number, offset in offsets.items()]
-
-    def refused(timeout_s: float) -> list[Any]:
-        (moved,) = admin.alter_consumer_group_offsets([ConsumerGroupTopicPartitions(name, wanted)]).values()
-        return [place for place in moved.result(timeout_s).topic_partitions if place.error is not None]
-
-    for place in with_retries(
-        cluster, admin, refused, lambda places: not any(is_transient(each.error) for each in places)
-    ):
-        if place.error.name() == "UNKNOWN_MEMBER_ID":
-            raise Refused(f"group {name} has members; stop them first (UNKNOWN_MEMBER_ID)")
-        raise Refused(f"{topic}-{place.partition}: {explain(cluster, place.error)}")

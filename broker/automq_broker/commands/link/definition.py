@@ -2,13 +2,13 @@
 
 import time
 from collections.abc import Callable
-from datetime import UTC, datetime
 from functools import wraps
 from typing import Any, Final
 
 import click
 
-from automq_broker.commands.common.output import age_text, counted, print_json, print_table, size_text
+from automq_broker.commands.common.output import age_text, counted, print_json, print_table, size_text, time_text
+from automq_broker.commands.common.times import TIME_HELP
 from automq_broker.commands.link import values
 from automq_broker.commands.link.client import (
     POLL_S,
@@ -60,7 +60,7 @@ def _settings(run: Callable[..., None]) -> Callable[..., None]:
         default="earliest",
         show_default=True,
         callback=values.start_time,
-        help="Begin at this record timestamp (ISO 8601). Compacted topics are copied whole.",
+        help=f"Begin at this record timestamp, {TIME_HELP}. Compacted topics are copied whole.",
     )
     @click.option(
         "--rate", "bytes_per_second", metavar="RATE", callback=values.rate, help="Bytes per second, such as 100MB."
@@ -204,7 +204,7 @@ def _show_changes(before: api.WantedLink, after: api.WantedLink, *, as_json: boo
 def _option_text(option: str, given: tuple[Any, ...]) -> str:
     """Return an option with each of these values, as it is typed in a shell."""
     if option == "--from":
-        given = tuple(datetime.fromtimestamp(each / 1000, UTC).isoformat() for each in given)
+        given = tuple(map(time_text, given))
     return " ".join(option if each is True else f"{option} {shell_word(str(each))}" for each in given)
 
 

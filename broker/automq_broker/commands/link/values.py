@@ -1,12 +1,12 @@
 """Parses the rates, durations and times in the options of `automq link`."""
 
 import re
-from datetime import UTC, datetime
 from typing import Final
 
 import click
 
 from automq_broker.commands.common.rates import bytes_per_s
+from automq_broker.commands.common.times import past_ms
 from automq_broker.contract.admin import STOP_SECONDS_MAX
 
 _DURATION: Final = re.compile(r"([0-9]{1,9}) ?(s|m|min|h)?")
@@ -27,11 +27,5 @@ def seconds(_context: click.Context, _parameter: click.Parameter, text: str) -> 
 
 
 def start_time(_context: click.Context, _parameter: click.Parameter, text: str) -> int | None:
-    """Return the epoch milliseconds of an ISO 8601 time (UTC unless it says otherwise), or None for `earliest`."""
-    if text == "earliest":
-        return None
-    try:
-        moment = datetime.fromisoformat(text)
-    except ValueError:
-        raise click.BadParameter(f"{text!r} is neither earliest nor a time such as 2026-05-01T12:00:00Z") from None
-    return max(0, round(moment.replace(tzinfo=moment.tzinfo or UTC).timestamp() * 1000))
+    """Return the epoch milliseconds of a time, or None for `earliest`."""
+    return None if text == "earliest" else past_ms(text)

@@ -13,10 +13,13 @@ from automq_broker.commands.common.kafka_client import (
     library,
     translating_errors,
 )
+from automq_broker.commands.common.offset_gaps import gaps_between
 from automq_broker.commands.common.output import confirm, counted, echo, print_json, print_table, time_text
 from automq_broker.commands.common.partitions import offsets_at, partitions_of, topic_id_of
 from automq_broker.commands.common.times import TIME_HELP, past_ms
 from automq_broker.commands.topic.removed import deadline_text, removed_records
+from automq_broker.commands.topic.time_offsets import offsets_at_time
+from automq_broker.contract.offset_gaps import Gaps, distance
 from automq_broker.contract.terminal import shell_command
 from automq_broker.kernel.errors import Refused
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
@@ -67,7 +70,8 @@ def command(
         _accept_loss(cluster, admin, yes)
         return
     topic_id = topic_id_of(cluster.with_deadline(), admin, name)
-    plan = _plan(cluster.with_deadline(), admin, name, wanted, before_offset, "latest" if before is None else before)
+    plan = _plan(cluster.with_deadline(), admin, name, wanted, before_offset, before)
+    gaps = gaps_between(cluster.with_deadline(), admin, name, ((0, gone.stop) for gone in plan.values()))
     if not as_json:
         _print_plan(name, plan)
         if plan and before is not None:
@@ -75,7 +79,9 @@ def command(
     errors = {}
     if plan and not dry_run:
         if not yes:
-            confirm(f"Delete {_amount(plan)} of topic {name}? If the trash is on, `automq topic undelete` can undo it.")
+            confirm(
+                f"Delete {_amount(plan, gaps)} of topic {name}? If the trash is on, `automq topic undelete` can undo it."
+            )
         if topic_id_of(cluster.with_deadline(), admin, name) != topic_id:
             raise Refused(f"another topic has taken the name {name} meanwhile, so nothing was deleted")
         errors = _delete(cluster.with_deadline(), admin, name, {number: gone.stop for number, gone in plan.items()})
@@ -84,7 +90,7 @@ def command(
         rows = [{"partition": key, "start_offset": gone.start, "end_offset": gone.stop} for key, gone in done.items()]
         print_json({"topic": name, "is_dry_run": dry_run, "partitions": rows})
     elif done and not dry_run:
-        echo(f"deleted {_amount(done)} of topic {name}")
+        echo(f"deleted {_amount(done, gaps)} of topic {name}")
         _print_undo(cluster.with_deadline(), admin, name)
     if errors:
         number, error = min(errors.items())
@@ -92,7 +98,7 @@ def command(
 
 
 def _plan(
-    cluster: Cluster, admin: Any, name: str, wanted: Sequence[int], offset: int | None, until: int | str
+    cluster: Cluster, admin: Any, name: str, wanted: Sequence[int], offset: int | None, time_ms: int | None
 ) -> _Plan:
     """The plan has fixed offsets, so records that arrive during the confirmation stay."""
     existing = partitions_of(cluster, admin, name)
@@ -101,7 +107,11 @@ def _plan(
     numbers = sorted(set(wanted) or existing)
     if offset is not None and len(numbers) > 1:
         raise click.UsageError("--before-offset needs one --partition")
-    starts, ends = (offsets_at(cluster, admin, name, numbers, where) for where in ("earliest", until))
+    starts = offsets_at(cluster, admin, name, numbers, "earliest")
+    if time_ms is None:
+        ends = offsets_at(cluster, admin, name, numbers, "latest")
+    else:
+        ends = offsets_at_time(cluster, admin, name, numbers, time_ms, instead="--partition with --before-offset")
     if offset is not None:
         if offset > ends[numbers[0]]:
             raise Refused(f"{name}-{numbers[0]} ends at offset {ends[numbers[0]]}; --all deletes all its records")
@@ -138,8 +148,9 @@ def _accept_loss(cluster: Cluster, admin: Any, yes: bool) -> None:
         raise Refused(explain(cluster, error))
 
 
-def _amount(plan: _Plan) -> str:
-    return f"up to {counted(sum(map(len, plan.values())), 'record')} in {counted(len(plan), 'partition')}"
+def _amount(plan: _Plan, gaps: Mapping[int, Gaps]) -> str:
+    records = sum(distance(gaps[number], gone.start, gone.stop) for number, gone in plan.items())
+    return f"up to {counted(records, 'record')} in {counted(len(plan), 'partition')}"
 
 
 def _print_plan(name: str, plan: _Plan) -> None:

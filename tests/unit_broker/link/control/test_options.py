@@ -15,7 +15,7 @@ from automq_broker.commands.link import values
         (values.seconds, "90", 90),
         (values.seconds, "5m", 300),
         (values.start_time, "earliest", None),
-        (values.start_time, "1970-01-02", 86_400_000),
+        (values.start_time, "1970-01-02T00:00Z", 86_400_000),
         (values.start_time, "1970-01-01T02:00:01+02:00", 1000),
     ],
 )
@@ -31,6 +31,7 @@ def test_a_value_is_read(parse, text, expected):
         (values.seconds, "0s"),
         (values.seconds, "2h"),
         (values.start_time, "today"),
+        (values.start_time, "1970-01-02"),
     ],
 )
 def test_an_invalid_value_is_named(parse, text):

@@ -21,6 +21,7 @@ from automq_broker.commands.topic.removed import removed_records
 from automq_broker.commands.topic.rewind import records
 from automq_broker.commands.topic.rewind.plan import Plan, Proofs, Request, Source, Verdict
 from automq_broker.commands.topic.rewind.report import Report
+from automq_broker.commands.topic.time_offsets import offsets_at_time
 from automq_broker.commands.topic.trash import advising_restore, trash_or_none
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.lags import list_at
@@ -89,6 +90,8 @@ class _Rewind:
         for number, end in self._offsets(name, request.to_offsets or (), "latest").items():
             if request.to_offsets and request.to_offsets[number] > end:
                 raise Refused(f"partition {number} of {name} ends at offset {end}")
+        if request.to_ms is not None:  # it refuses a time that records without a timestamp leave open
+            offsets_at_time(self._cluster, self._admin, name, self._partitions, request.to_ms, instead="--to-offsets")
         if request.history is not None:
             partitions_of(self._cluster, self._admin, request.history)
         if request.to_ms is not None:

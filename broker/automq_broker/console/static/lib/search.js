@@ -1,6 +1,7 @@
 // Searches a topic in windows of offsets (backward, forward or as a live tail) and keeps a bounded number of records.
 import { call } from "./api.js";
 import { count } from "./format.js";
+import { distance } from "./offset-gaps.js";
 import { pause, POLL_MS } from "./poll.js";
 
 const PAGE = 50;
@@ -72,7 +73,7 @@ export class Search {
     const share = this.#share(width);
     for (const row of this.#unread) {
       const behind = Math.max(0, row.end - row.start - share);
-      this.skipped += behind;
+      this.skipped += distance(row.gaps, row.start, row.start + behind);
       row.start += behind;
     }
     this.records = this.records.slice(0, HELD_MAX / 2);
@@ -97,7 +98,7 @@ export class Search {
   #extend(bounds) {
     const known = new Map(this.#unread.map((row) => [row.partition, row]));
     for (const row of bounds) {
-      if (known.has(row.partition)) known.get(row.partition).end = row.end;
+      if (known.has(row.partition)) Object.assign(known.get(row.partition), { end: row.end, gaps: row.gaps });
       else this.#unread.push({ ...row, start: row.partition >= this.#firstCount ? row.start : row.end });
     }
   }

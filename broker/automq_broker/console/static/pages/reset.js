@@ -1,38 +1,41 @@
 // The form that resets a group's offsets. It shows a preview and then commits exactly those offsets,
 // unless the group has changed meanwhile.
 import { call } from "../lib/api.js";
-import { count } from "../lib/format.js";
+import { count, plural, sum } from "../lib/format.js";
 import { html, useState } from "../lib/ui.js";
 import { Note } from "../parts/blocks.js";
 import { Field, Form, Select } from "../parts/forms.js";
 import { number, Table, text } from "../parts/table.js";
 
 const TARGETS = Object.entries({ start: "Earliest", end: "Latest", at_time: "Timestamp", offset: "Offset" });
+const WARNINGS_SHOWN = 3;
 const COLUMNS = [
   text("Partition", (row) => row.partition),
-  number("Current", (row) => row.now),
+  number("Current", (row) => row.before),
   number("New", (row) => row.after),
-  number("Effect", (row) => row.after - row.now, effect),
+  number("Effect", (row) => row.skipped - row.repeated, effect),
 ];
 
 function effect(step) {
-  if (Number.isNaN(step)) return "first commit";
-  if (step === 0) return "unchanged";
+  if (step === 0) return "none";
   return step < 0 ? `${count(-step)} read again` : `${count(step)} skipped`;
 }
 
-async function planned(name, { topic, to, time, offset }) {
-  const group = await call("group", { group: name });
-  const { partitions } = await call("partitions", { topic, time_ms: time && Date.parse(time) });
-  const committed = new Map(
-    group.partitions.filter((row) => row.topic === topic).map((row) => [row.partition, row.committed]),
-  );
-  const rows = partitions.map((row) => {
-    if (row.end === null || row[to] === null) throw new Error(`partition ${row.partition} has no leader; try again`);
-    const after = to === "offset" ? Math.min(row.end, Math.max(row.start, Number(offset))) : row[to];
-    return { partition: row.partition, now: committed.get(row.partition) ?? undefined, after };
-  });
-  return { topic, rows, isShare: group.type === "share", shown: [...committed].filter(([, at]) => at !== null) };
+async function planned(group, { topic, to, time, offset }) {
+  const target = { time: time && new Date(time).toISOString(), offset: offset && Number(offset) };
+  return { topic, ...(await call("reset-preview", { group, topic, to, ...target })) };
+}
+
+function Preview({ plan: { moves, warnings, time } }) {
+  const skipped = sum(moves, (row) => row.skipped);
+  const repeated = sum(moves, (row) => row.repeated);
+  const unshown = warnings.length - WARNINGS_SHOWN;
+  return html`${warnings.slice(0, WARNINGS_SHOWN).map((warning) => html`<${Note} text=${`${warning}.`} />`)}
+    <${Note} text=${unshown > 0 && `The offset is outside ${plural(unshown, "more partition")}.`} />
+    <p>
+      ${time && `The time is ${time}. `}The group skips up to ${plural(skipped, "record")}, and repeats up to ${count(repeated)}.
+    </p>
+    <${Table} label="Preview" columns=${COLUMNS} rows=${moves} sorted />`;
 }
 
 export function ResetOffsets({ group, onDone, close }) {
@@ -41,13 +44,18 @@ export function ResetOffsets({ group, onDone, close }) {
   const hasMembers = group.state !== "Empty";
   async function submit(fields) {
     if (!plan) return setPlan(await planned(group.name, fields));
-    await call("reset-offsets", {
-      group: group.name,
-      is_share: plan.isShare,
-      shown: plan.shown,
-      topic: plan.topic,
-      offsets: plan.rows.map((row) => [row.partition, row.after]),
-    });
+    try {
+      await call("reset-offsets", {
+        group: group.name,
+        is_share: plan.is_share,
+        shown: plan.moves.filter((row) => row.before !== null).map((row) => [row.partition, row.before]),
+        topic: plan.topic,
+        offsets: plan.moves.map((row) => [row.partition, row.after]),
+      });
+    } catch (refusal) {
+      setPlan(null); // the button offers a new preview
+      throw refusal;
+    }
     onDone();
     close();
   }
@@ -61,6 +69,6 @@ export function ResetOffsets({ group, onDone, close }) {
       ${to === "offset" && html`<${Field} label="Offset" name="offset" type="number" min="0" required />`}
       ${to === "at_time" && html`<${Field} label="Local time" name="time" type="datetime-local" step="1" required />`}
     </div>
-    ${plan && html`<${Table} label="Preview" columns=${COLUMNS} rows=${plan.rows} sorted />`}
+    ${plan && html`<${Preview} plan=${plan} />`}
   <//>`;
 }
