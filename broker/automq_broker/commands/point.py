@@ -38,7 +38,7 @@ Examples:
     type=keep_ms,
     default="24h",
     show_default=True,
-    metavar="TIME",
+    metavar="DURATION",
     help="Time until the point expires, such as 90m, 36h or 7d.",
 )
 @client_options
@@ -87,7 +87,7 @@ Examples:
 """
 )
 @_number
-@click.option("--for", "duration", type=keep_ms, required=True, metavar="TIME", help="Time from now, such as 36h.")
+@click.option("--for", "duration", type=keep_ms, required=True, metavar="DURATION", help="Time from now, such as 36h.")
 @client_options
 def keep(client: AdminClient, as_json: bool, number: int, duration: int) -> None:
     """Postpone the expiry of restore point NUMBER."""

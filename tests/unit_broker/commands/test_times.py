@@ -6,6 +6,7 @@ import click
 import pytest
 from automq_broker import cli
 from automq_broker.commands.common.times import past_ms
+from automq_broker.contract.lazy_command import loaded
 from automq_broker.kernel import times
 
 NOW_MS = 1_777_636_800_000
@@ -51,6 +52,7 @@ def test_an_option_prints_its_time_in_utc(capsys, monkeypatch):
 
 
 def options_below(command):
+    command = loaded(command)
     yield from command.params
     if isinstance(command, click.Group):
         context = click.Context(command)

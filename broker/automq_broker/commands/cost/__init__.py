@@ -88,7 +88,7 @@ Examples:
 )
 @click.option(
     "--retention",
-    metavar="TIME",
+    metavar="DURATION",
     type=_quantity(_SECONDS, "30min, 12h or 7d"),
     default="7d",
     show_default=True,

@@ -14,7 +14,7 @@ topics, and other clusters' links get the offsets.
 
 Differences from Kafka: versions 2-7 repeat the error in every partition if the coordinator is elsewhere, loading or not
 available. Otherwise aiokafka would conclude that nothing is committed. A commit at the start of an offset gap that the log
-has passed is served as the gap's end (`metadata.offset_gaps`).
+has passed is served as the gap's end, without a leader epoch.
 """
 
 import asyncio
