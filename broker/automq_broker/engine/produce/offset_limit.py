@@ -17,6 +17,9 @@ from automq_broker.wire.records import NO_TIMESTAMP
 
 _BATCH_OFFSETS_MAX = (1 << 31) - 1
 
+_WhenDurable = Callable[[Callable[[], None], bool], None]
+"""`Appender.when_durable`."""
+
 
 class OffsetLimits:
     """Raises the offset limits of this broker's partitions. `press()` requests an upload."""
@@ -25,7 +28,9 @@ class OffsetLimits:
         self._metadata = metadata
         self._press = press
 
-    def lift(self, partition: Partition, count: int, write: Callable[[bytes], bool]) -> None:
+    def lift(
+        self, partition: Partition, count: int, write: Callable[[bytes], bool], when_durable: _WhenDurable
+    ) -> None:
         """Let the partition's next batch take `count` offsets, after the empty batches of a gap. Raises ClientFault.
 
         `write` appends an empty batch, and returns False if the WAL has no space for it.
@@ -37,9 +42,10 @@ class OffsetLimits:
         if stream is None or stream.epoch != partition.stream_epoch:  # SAFETY: a later leader's commits do not count
             raise ClientFault(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if log.end_offset < log.gap.stop:
-            self._press()  # the metadata then show that the gap is in the log
             if not all(map(write, _empty_batches(log.end_offset, log.gap.stop, partition.stream_epoch))):
                 raise ClientFault(ErrorCode.REQUEST_TIMED_OUT, "the write-ahead log is full")
+            # ORDER: an upload takes only durable batches. The metadata then show that the gap is in the log.
+            when_durable(self._press, partition.is_copied)
         known_end, end = max(stream.committed_end, log.gap.stop), log.end_offset + count
         if end > known_end + bound // 2:
             self._press()

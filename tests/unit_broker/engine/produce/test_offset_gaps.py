@@ -134,7 +134,7 @@ def test_a_commit_at_the_start_of_a_passed_gap_is_served_as_its_end_and_stays_st
         await commit(1)
         assert served() == (1, 0, "own")
         await put(life, partition, {b"k": b"new"})
-        await upload(life)
+        await asyncio.sleep(3)  # the leader uploads the gap at once
         assert served() == (NEXT, -1, "own")
         assert list(context.services.groups.committed_offsets()) == [("g", "t", 0, 1)]
         for offset in (0, 3, NEXT, NEXT + 1):
