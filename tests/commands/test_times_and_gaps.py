@@ -122,12 +122,15 @@ def test_a_reset_and_a_rewind_see_records_without_a_timestamp_before_a_marker(
     assert not shell("topic", "describe", topic, "--json").json[0]["is_held"]
 
 
-def test_a_reset_and_a_deletion_do_not_count_a_gap(shell: Shell, broker: BrokerProcess) -> None:
+def test_resets_deletions_and_their_undos_do_not_count_a_gap(shell: Shell, broker: BrokerProcess) -> None:
     produce(broker, "counted", ["new"] * 2)
     reset = ("group", "reset-offsets", "counting", "--topic", "counted", "--partition", 0, "--execute", "--to")
     assert "skips up to 5 records" in shell(*reset, "latest").out
     assert "repeats up to 5." in shell(*reset, "earliest").out
+    assert shell(*reset, "latest").code == 0
+    assert "reads up to 5 records that it has missed" in shell("group", "undo-reset", "counting").out
     assert "deleted up to 5 records in 1 partition" in shell("topic", "delete-records", "counted", "--all", "--yes").out
+    assert "passed up to 5 removed records" in shell("topic", "undelete", "counted", "--dry-run").out
 
 
 def test_a_consumer_that_was_moved_past_a_gap_sees_no_missing_offset(shell: Shell, broker: BrokerProcess) -> None:

@@ -4,18 +4,20 @@ The commands `group undo-reset`, `topic undelete` and `topic missed` use them to
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from pydantic import Field
 
 from automq_broker.concurrency.time_slicer import run_sliced
 from automq_broker.console.groups import GroupRequest, coordinator_of
-from automq_broker.console.kafka.client import Client
+from automq_broker.console.kafka.client import Client, TopicPartition
 from automq_broker.console.lags import Listed, is_share, list_at
+from automq_broker.console.offset_gaps import gaps_of
 from automq_broker.console.removed import read as read_removed
 from automq_broker.console.values import ROW_COST, EmptyRequest, Json, Offset, TopicRequest
 from automq_broker.contract import resets_resource
+from automq_broker.contract.offset_gaps import Gaps, distance
 from automq_broker.contract.removed_resource import RemovedOffsets
 from automq_broker.contract.resets_resource import Jump, LeftOffset, SavedChange, UndoneOffset
 from automq_broker.contract.terminal import shell_command
@@ -131,12 +133,17 @@ async def missed(client: Client, request: Missed) -> Json:
     rights = await client.send_request(DescribeClusterRequest(include_cluster_authorized_operations=True))
     if not rights.cluster_authorized_operations & 1 << Operation.DESCRIBE:
         notes.append(_NOT_ALL_VISIBLE)
-    groups = await run_sliced(_groups_with_holes(request, removed, lists, rows))
+    gaps = await gaps_of(client, [request.topic] if lists else [])
+    groups = await run_sliced(_groups_with_holes(request, removed, lists, rows, gaps))
     return {"groups": groups, "notes": notes, "is_partial": bool(failures)}
 
 
 def _groups_with_holes(
-    request: Missed, removed: Sequence[RemovedOffsets], lists: Sequence[Listed], jump_rows: Sequence[Any]
+    request: Missed,
+    removed: Sequence[RemovedOffsets],
+    lists: Sequence[Listed],
+    jump_rows: Sequence[Any],
+    gaps: Mapping[TopicPartition, Gaps],
 ) -> Steps[list[Json]]:
     removed_by_partition = {each.partition: range(each.start_offset, each.end_offset) for each in removed}
     jumps: dict[tuple[str, int], list[range]] = {}
@@ -156,7 +163,8 @@ def _groups_with_holes(
             if key.topic != request.topic:
                 continue
             hidden = removed_by_partition.get(key.partition, range(0))
-            if hole := _hole(key.partition, position.offset, hidden, jumps.get((name, key.partition), ())):
+            own_jumps = jumps.get((name, key.partition), ())
+            if hole := _hole(key.partition, position.offset, hidden, own_jumps, gaps.get(key, ())):
                 holes.append(hole)
         if holes:
             holes.sort(key=lambda each: each["partition"])
@@ -167,17 +175,20 @@ def _groups_with_holes(
     return [groups[name] for name in sorted(groups)]
 
 
-def _hole(partition: int, committed: int, removed: range, jumps: Sequence[range]) -> Json | None:
+def _hole(partition: int, committed: int, removed: range, jumps: Sequence[range], gaps: Gaps) -> Json | None:
     """Return the span of the offsets that a group has jumped over or is about to, or None if there are none."""
     passed = [each for each in jumps if each and each.start < committed]
     ahead = range(max(committed, removed.start), removed.stop)
     spans = [*passed, ahead] if ahead else passed
     if not spans:
         return None
+    start = min(each.start for each in spans)
+    end = max(each.stop for each in spans)
     return {
         "partition": partition,
-        "start_offset": min(each.start for each in spans),
-        "end_offset": max(each.stop for each in spans),
+        "start_offset": start,
+        "end_offset": end,
+        "records_max": distance(gaps, start, end),
         "committed": committed,
         "has_jumped": bool(passed),
     }

@@ -41,7 +41,7 @@ class SavedChange(Answer):
 
 
 class UndoneOffset(Answer):
-    """What an undo does in one partition. The counts are of offsets, and null if the group's path is unknown."""
+    """What an undo does in one partition. The counts are of offsets outside gaps, and null if the group's path is unknown."""
 
     topic: str
     partition: int
@@ -50,6 +50,7 @@ class UndoneOffset(Answer):
     expired: int = Field(description="The records from the former offset on that the log no longer has.")
     missed: int | None = Field(description="The records that the group has skipped, and reads after the undo.")
     repeated: int | None = Field(description="The records that it has read since the change, and reads again.")
+    missed_or_repeated: int = Field(default=0, description="The sum of those two, if they are null.")
 
 
 class WhyLeft(StrEnum):
@@ -69,6 +70,7 @@ class LeftOffset(Answer):
     why: WhyLeft
     offset: int | None = Field(default=None, description="The group's offset after the undo. Null in the trash.")
     earliest: int | None = Field(default=None, description="The log start offset. Null in the trash.")
+    skipped: int | None = Field(default=None, description="The records between those two. Null in the trash.")
 
 
 class Jump(Answer):

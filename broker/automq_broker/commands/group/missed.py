@@ -59,7 +59,7 @@ def print_missed(
     for group in found.groups:
         rows = group["partitions"]
         verb = "has passed" if any(each["has_jumped"] for each in rows) else "may have passed"
-        amount = counted(sum(each["end_offset"] - each["start_offset"] for each in rows), "removed record")
+        amount = counted(sum(each["records_max"] for each in rows), "removed record")
         echo(f"Group {shell_word(group['group'])} {verb} up to {amount} in {counted(len(rows), 'partition')}.")
         if len(rows) <= _ROWS_MAX:
             cells = (

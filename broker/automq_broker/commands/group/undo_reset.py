@@ -101,7 +101,7 @@ def _without_commit(name: str, left: _Rows) -> list[str]:
     lines = []
     for topic, of_topic in groupby((row for row in left if row["why"] == "no_commit"), itemgetter("topic")):
         rows = list(of_topic)
-        skipped = counted(sum(row["offset"] - row["earliest"] for row in rows), "record")
+        skipped = counted(sum(row["skipped"] for row in rows), "record")
         lines += [
             f"warning: the group had no commit in {counted(len(rows), 'partition')} of {topic}, so auto.offset.reset would "
             f"have decided where it begins. It keeps its commit there, and may skip up to {skipped}. To read them:",
@@ -165,7 +165,7 @@ def _print_partitions(rows: _Rows) -> None:
     columns = ("topic", "partition ", "before ", "after ", "missed ", "repeated ")
     print_table("", columns, ([row[key] for key in keys] for row in rows))
     missed, repeated, expired = (sum(row[key] or 0 for row in rows) for key in ("missed", "repeated", "expired"))
-    unknown = sum(row["current"] - row["offset"] for row in rows if row["missed"] is None)
+    unknown = sum(row["missed_or_repeated"] for row in rows)
     echo(f"The group reads up to {counted(missed, 'record')} that it has missed, and repeats up to {repeated}.")
     if unknown:
         echo(f"It has missed or repeats {unknown} more, depending on where it resumed without committed offsets.")

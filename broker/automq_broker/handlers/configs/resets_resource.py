@@ -14,6 +14,7 @@ from uuid import UUID
 from automq_broker.concurrency.time_slicer import TimeSlicer, run_sliced
 from automq_broker.contract import resets_resource as resource
 from automq_broker.contract.config_rows import ConfigRow
+from automq_broker.contract.offset_gaps import Gaps, distance
 from automq_broker.groups.former_offsets import in_pieces
 from automq_broker.groups.messages import CommitAnswer, CommitRequest, OffsetToCommit
 from automq_broker.groups.record_values import Change, ChangeKind, Move
@@ -23,7 +24,7 @@ from automq_broker.handlers.configs.trash_resource import only_entry, read_only_
 from automq_broker.handlers.context import RequestContext
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps
-from automq_broker.metadata import features, hidden, trash
+from automq_broker.metadata import features, hidden, offset_gaps, trash
 from automq_broker.metadata.tables import Topic
 from automq_broker.wire.apis.k44_incremental_alter_configs import IncrementalAlterConfigsRequest
 from automq_broker.wire.codes import ErrorCode
@@ -235,14 +236,15 @@ def _plan(undo: _Undo, context: RequestContext, *, to_earliest: bool = False) ->
             value = group.offsets.get(topic.name, partition) if group else None
             current = value.offset if value and value.offset >= 0 else None
             start = hidden.visible_start(state, topic.streams[partition])
-            _add_partition(plan, topic, path, current, start, to_earliest=to_earliest)
+            gaps = offset_gaps.of_stream(state, topic.streams[partition])
+            _add_partition(plan, topic, path, current, start, gaps, to_earliest=to_earliest)
         elif (trashed := state.trash.get(topic_id)) and undo.topic in ("", trashed.name):
             plan.left.append(resource.LeftOffset(topic=trashed.name, partition=partition, why=resource.WhyLeft.TRASHED))
     return plan
 
 
 def _add_partition(
-    plan: _Plan, topic: Topic, path: list[Move], current: int | None, start: int, *, to_earliest: bool
+    plan: _Plan, topic: Topic, path: list[Move], current: int | None, start: int, gaps: Gaps, *, to_earliest: bool
 ) -> None:
     """Plan the undo of a partition's moves. `current` is its committed offset, and `start` its log start offset."""
     partition = path[0].partition
@@ -250,12 +252,18 @@ def _add_partition(
     move = None
     if from_commit:
         move = from_commit[0]._replace(topic_id=topic.topic_id, after=max(from_commit[0].before, start))
-        plan.undone.append(_undone(topic.name, move, from_commit, current))
+        plan.undone.append(_undone(topic.name, move, from_commit, current, gaps))
     offset = current if move is None else move.after
     if path[0].before < 0 and offset is not None and offset > start:
-        why = resource.WhyLeft.NO_COMMIT
         plan.left.append(
-            resource.LeftOffset(topic=topic.name, partition=partition, why=why, offset=offset, earliest=start)
+            resource.LeftOffset(
+                topic=topic.name,
+                partition=partition,
+                why=resource.WhyLeft.NO_COMMIT,
+                offset=offset,
+                earliest=start,
+                skipped=distance(gaps, start, offset),
+            )
         )
         if to_earliest:
             move = Move(topic.topic_id, partition, 0, start)
@@ -264,20 +272,22 @@ def _add_partition(
         plan.names[topic.topic_id] = topic.name
 
 
-def _undone(topic: str, move: Move, path: Sequence[Move], current: int | None) -> resource.UndoneOffset:
-    repeated = 0 if current is None else _read_since(path, move.after, current)
+def _undone(topic: str, move: Move, path: Sequence[Move], current: int | None, gaps: Gaps) -> resource.UndoneOffset:
+    passed = max(0, distance(gaps, move.after, current or 0))
+    repeated = 0 if current is None else _read_since(path, move.after, current, gaps)
     return resource.UndoneOffset(
         topic=topic,
         partition=move.partition,
         current=current,
         offset=move.after,
-        expired=move.after - move.before,
-        missed=None if repeated is None else max(0, (current or 0) - move.after) - repeated,
+        expired=distance(gaps, move.before, move.after),
+        missed=None if repeated is None else passed - repeated,
         repeated=repeated,
+        missed_or_repeated=passed if repeated is None else 0,
     )
 
 
-def _read_since(moves: Sequence[Move], offset: int, current: int) -> int | None:
+def _read_since(moves: Sequence[Move], offset: int, current: int, gaps: Gaps) -> int | None:
     """Count the offsets from `offset` to `current` that the group has read between its moves and after the last.
 
     Returns None if it has read on without a committed offset, because nothing tells where it began.
@@ -287,5 +297,6 @@ def _read_since(moves: Sequence[Move], offset: int, current: int) -> int | None:
         if end > offset:
             if start < 0:
                 return None
-            count, offset = count + max(0, end - max(start, offset)), max(offset, end)
+            count += max(0, distance(gaps, max(start, offset), end))
+            offset = end
     return count

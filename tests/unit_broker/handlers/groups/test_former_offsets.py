@@ -228,6 +228,7 @@ async def test_deleted_offsets_come_back_and_what_was_read_meanwhile_is_unknown(
         await c.commit(OTHER, 300)
         (row,) = (await c.plan())[1]
         assert (row["current"], row["missed"], row["repeated"]) == (300, None, None)
+        assert row["missed_or_repeated"] == 300 - row["offset"]
         assert await c.undo() == {"t": 100}
 
 
@@ -238,7 +239,7 @@ def test_a_partition_without_a_former_commit_is_named_and_moves_only_on_request(
             await c.broker.create("wide", 2)
             await c.commit(CONSUMER, 100, topic="wide")
             await c.commit(ADMIN, 500, topic="wide", partitions=(0, 1))
-            assert await c.left() == [("wide", 1, "no_commit", 500, 0)]
+            assert await c.left() == [("wide", 1, "no_commit", 500, 0, 500)]
             await c.undo(value=value)
             return [each.offset for each in (await c.broker.fetch()).offsets["wide"].values()]
 
@@ -252,7 +253,7 @@ async def test_a_known_tools_first_commit_is_the_last_reset():
         await c.commit(CONSUMER, 100)
         await c.commit(ADMIN, 50)
         await c.commit(OTHER, 9, topic="other", client_id=GROUP_COMMAND_CLIENT_ID)
-        assert ((await c.plan())[1], await c.left()) == ([], [("other", 0, "no_commit", 9, 0)])
+        assert ((await c.plan())[1], await c.left()) == ([], [("other", 0, "no_commit", 9, 0, 9)])
 
 
 @story
@@ -263,7 +264,7 @@ async def test_an_undo_names_a_trashed_topic_and_is_completed_there_without_movi
             await c.commit(CONSUMER, 100, topic=topic)
         await c.delete_group()
         await c.broker.delete()
-        assert await c.left() == [("t", 0, "trashed", None, None)]
+        assert await c.left() == [("t", 0, "trashed", None, None, None)]
         assert await c.undo() == {"other": 100}
         await c.broker.commit(120, "other")
         await c.broker.restore()

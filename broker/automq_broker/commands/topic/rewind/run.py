@@ -13,6 +13,7 @@ from typing import Any, Final
 import click
 
 from automq_broker.commands.common.kafka_client import Cluster
+from automq_broker.commands.common.offset_gaps import gaps_between
 from automq_broker.commands.common.output import confirm, echo
 from automq_broker.commands.common.partitions import offsets_at, partitions_of
 from automq_broker.commands.common.special_resources import act_on_resource, read_resource
@@ -26,6 +27,7 @@ from automq_broker.commands.topic.trash import advising_restore, trash_or_none
 from automq_broker.console.kafka.client import Client
 from automq_broker.console.lags import list_at
 from automq_broker.contract import trash_resource
+from automq_broker.contract.offset_gaps import distance
 from automq_broker.contract.rewind_resource import APPEND, BEGIN, OFFSETS_CHARS_MAX, PREFIX, Holes, RewindNotice
 from automq_broker.contract.terminal import shell_command
 from automq_broker.contract.trash import HOLD_CONFIG
@@ -121,10 +123,15 @@ class _Rewind:
             appender.append(self._plan.corrections())
             counts, report.rejection = self._plan.counts(), appender.rejection
         report.appended = counts[Verdict.RESTORE] + counts[Verdict.DELETE]
-        added = sum(self._offsets(self._name, ends, "latest").values()) - sum(ends.values())
-        report.written_meanwhile = added - report.appended
+        report.written_meanwhile = self._records_after(ends) - report.appended
         if report.is_complete and report.releases_hold:
             self._release()
+
+    def _records_after(self, ends: Mapping[int, int]) -> int:
+        """Count the offsets that the topic has got since it had these ends, without a gap that it has passed."""
+        spans = {number: (ends[number], end) for number, end in self._offsets(self._name, ends, "latest").items()}
+        gaps = gaps_between(self._cluster, self._admin, self._name, spans.values())
+        return sum(distance(gaps[number], *span) for number, span in spans.items())
 
     def _confirm(self) -> None:
         try:

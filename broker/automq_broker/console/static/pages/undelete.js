@@ -85,7 +85,7 @@ function StillMissed({ topic }) {
 }
 
 function MissedGroups({ groups, notes }) {
-  const missed = (group) => sum(group.partitions, (each) => each.end_offset - each.start_offset);
+  const missed = (group) => sum(group.partitions, (each) => each.records_max);
   return html`${groups.map(
     (group) =>
       html`<p>

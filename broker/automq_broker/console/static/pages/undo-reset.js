@@ -64,7 +64,7 @@ function Plan({ name, since, onChoose, hasMembers, onDone }) {
 }
 
 function WithoutCommit({ rows, isChosen, onChoose }) {
-  const skipped = plural(sum(rows, (row) => row.offset - row.earliest), "record");
+  const skipped = plural(sum(rows, (row) => row.skipped), "record");
   return html`<${Note} text="The group had no commit in these partitions, so auto.offset.reset would have decided where it begins." />
     <${Table} label="Without a former commit" columns=${LEFT_COLUMNS} rows=${rows} sorted />
     <label class="row">
