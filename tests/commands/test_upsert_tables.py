@@ -19,10 +19,9 @@ def send(site, topic, records):  # noqa: F811
     assert producer.flush(30) == 0
 
 
-def compact_now(site):  # noqa: F811
-    automq(
-        "cluster", "erase", "--wait", f"--admin=http://127.0.0.1:{site.broker.admin_port}", "--token-file", site.token
-    )
+def compact_now(site, topic):  # noqa: F811
+    admin = f"--admin=http://127.0.0.1:{site.broker.admin_port}"
+    automq("cluster", "erase", "--wait", "--topics", topic, admin, "--token-file", site.token)
 
 
 def test_the_table_has_the_last_record_of_each_key_and_halts_if_the_mode_changes(site):  # noqa: F811
@@ -70,7 +69,7 @@ def test_markers_and_aborted_records_do_not_halt_a_table_that_is_late(site):  # 
     site.wait_for(tables.ROWS, "atomic", 2)
     site.status("atomic", "running", lag=0)
     assert site.lake.query(("default", "atomic"), "SELECT decode(value) FROM t") == [("2",)]
-    compact_now(site)
+    compact_now(site, "atomic")
     assert site.cluster.gap_ends("atomic")[0] > 0
     assert site.cluster.gap_ends("uncompacted") == {0: 0, 1: 0}
 
@@ -82,7 +81,7 @@ def test_a_table_that_may_have_missed_a_tombstone_halts_until_it_is_reset(site):
     site.set("late", tables.ENABLE, "false")
     site.wait_for(tables.HALTED, "late", None)
     send(site, "late", [(0, 2000, "a", None), (0, 3000, "b", "1")])
-    compact_now(site)
+    compact_now(site, "late")
     assert consume(site.broker, "late") == {2: "1"}
     site.set("late", tables.ENABLE, "true")
     assert "may keep rows that were deleted" in site.status("late", "halted").reason

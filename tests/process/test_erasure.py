@@ -174,6 +174,7 @@ def test_erase_wait_leaves_no_marker_and_fails_while_a_broker_is_down(
             capsys.readouterr()
             assert cluster.automq("cluster", "erase", "--wait", EXCEPT_TRASHED) == OK, capsys.readouterr().out
             assert cluster.found(ERASED) == set()
+        assert "Topics that were not selected may keep" in capsys.readouterr().out
         assert any("erasure requested" in each.process.log() for each in cluster.brokers)
         # The restarted broker recovers from its erased WAL.
         cluster.brokers[1].kill()
