@@ -736,7 +736,8 @@ class Engine:
         )
 
     def _cleaning_policy(self, partition: Partition) -> CleaningPolicy:
-        had_records = partition.stream_id not in self.open_partitions.compacted_while_empty
+        is_copy = bool(partition.log.link)  # SAFETY: its older records may still be at the source
+        had_records = is_copy or partition.stream_id not in self.open_partitions.compacted_while_empty
         topic = self.metadata.state.topic(partition.topic) if had_records else None
         is_deferred = topic is not None and self.recent_changes.compacted_from_ms(topic) is not None
         minimum_ms = min_retention_ms(self.metadata.state, partition.topic)

@@ -182,6 +182,6 @@ def test_a_new_copy_waits_with_compaction_exactly_if_its_source_does(is_waiting)
             world.source.waiting_compactions.add("t")
         await world.follow()
         assert world.topic.configs["cleanup.policy"] == "compact"
-        assert (world.engine.recent_changes.compacted_from_ms(world.topic) is not None) == is_waiting
+        assert world.engine._cleaning_policy(world.engine.partition("t", 0)).is_deferred == is_waiting
 
     run(scenario, Standby)
