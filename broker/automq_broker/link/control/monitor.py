@@ -90,6 +90,8 @@ class _Offsets(NamedTuple):
 class Measurement:
     """The result of measuring one link."""
 
+    link_created_ms: int
+    """Tells the link from an earlier one with its name. This broker's clock may be behind the one that set it."""
     version: int
     """The version of the link's settings."""
     at_s: float
@@ -150,7 +152,7 @@ class Monitor:
     def last(self, link: Link) -> Measurement | None:
         """Return the last measurement, unless it is too old to show."""
         last = self._last.get(link.name)
-        is_usable = last is not None and last.at_ms >= link.created_ms and self._age_s(last) < _USABLE_S
+        is_usable = last is not None and last.link_created_ms == link.created_ms and self._age_s(last) < _USABLE_S
         return last if is_usable else None
 
     async def recent(self, link: Link) -> Measurement | None:
@@ -168,7 +170,12 @@ class Monitor:
         """Measure now. An error of the source is part of the result."""
         context, earlier = self._context, self.last(link)
         topics = context.topics(link.name)
-        result = Measurement(version=link.version, at_s=context.clock.monotonic(), at_ms=context.clock.now_ms())
+        result = Measurement(
+            link_created_ms=link.created_ms,
+            version=link.version,
+            at_s=context.clock.monotonic(),
+            at_ms=context.clock.now_ms(),
+        )
         if earlier is not None:
             result.strays = dict(earlier.strays)
         starts: Mapping[TopicPartition, Listed] = {}

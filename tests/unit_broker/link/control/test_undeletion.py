@@ -185,3 +185,15 @@ def test_a_new_copy_waits_with_compaction_exactly_if_its_source_does(is_waiting)
         assert world.engine._cleaning_policy(world.engine.partition("t", 0)).is_deferred == is_waiting
 
     run(scenario, Standby)
+
+
+def test_a_broker_whose_clock_is_behind_the_creation_of_the_link_reports_what_the_copy_lacks():
+    async def scenario(world):
+        await world.follow(durability.COPY_LEVEL)
+        await world.hide_before(10)
+        world.log.undelete()
+        world.other._context.clock.offset_ms -= 600_000
+        await asyncio.sleep(SETTLED_S)
+        assert await world.stalled() == [("t", "StartDiffers")]
+
+    run(scenario, Standby)
