@@ -6,7 +6,7 @@ commit on a connection is saved too. When that connection advances an offset aga
 
 A commit that passes the end of a partition's hidden records (`metadata.hidden`) is saved as a JUMP. Jumps are never
 undone; they tell which records a group has missed. An undo that hidden records cut short jumps from the former offset.
-A commit that puts the group before missed records removes them from its jumps.
+Records leave a jump when a consumer commits past them. A rewind alone is not enough, because it can be undone.
 
 ORDER: the former offsets are appended before the change, which usually shares their batch. A large change that fails may
 leave them behind, and undoing it then restores the offsets that the group had at that time.
@@ -127,7 +127,7 @@ class FormerOffsets:
 
         `by` is None for a member. An undo gives the `former` offsets that it stands for, by topic and partition.
         """
-        self._update_jumps(context, group, records, former or {})
+        self._update_jumps(context, group, records, former or {}, is_tool=by is not None and by.kind is not None)
         if by is None:
             return ()
         moves = _resets(records, by, group.offsets.get)
@@ -209,7 +209,13 @@ class FormerOffsets:
             self._write(context, history, marked)
 
     def _update_jumps(
-        self, context: "EventContext", group: "AnyGroup", records: Sequence[OffsetRecord], former: Mapping[_Key, int]
+        self,
+        context: "EventContext",
+        group: "AnyGroup",
+        records: Sequence[OffsetRecord],
+        former: Mapping[_Key, int],
+        *,
+        is_tool: bool,
     ) -> None:
         """COST: one lookup for each topic, unless it has hidden records or the group has jumps.
 
@@ -222,6 +228,9 @@ class FormerOffsets:
         saved = history.jumps if history else {}
         if not hiding and not saved:
             return
+        jumps_ends: dict[int, int] = {}
+        for (_, partition), each in saved.items():
+            jumps_ends[partition] = max(jumps_ends.get(partition, 0), each.moves[-1].after)
         changed: list[ChangeRecord] = []
         for record in records:
             new = record.value
@@ -231,11 +240,12 @@ class FormerOffsets:
             origin = former.get((record.topic, record.partition), committed)
             hidden = trash.hidden(new.topic_id, record.partition) if record.topic in hiding else range(0)
             is_jump = bool(hidden) and 0 <= origin < hidden.stop <= new.offset
-            if not is_jump and (not saved or 0 <= committed <= new.offset):
+            if not is_jump and (is_tool or origin >= jumps_ends.get(record.partition, NO_OFFSET)):
                 continue
             ids = (*trash.former_ids(new.topic_id), new.topic_id)
             jump = Move(new.topic_id, record.partition, origin, hidden.stop) if is_jump else None
-            changed += _changed_jumps(record, saved, ids, jump, context.now.wall_ms)
+            passed = range(hidden.stop if origin < 0 else origin, hidden.stop if is_tool else new.offset)
+            changed += _changed_jumps(record, saved, ids, passed, jump, context.now.wall_ms, is_first=origin < 0)
         if changed:
             self._write(context, self._history(group.group_id), changed)
 
@@ -302,27 +312,48 @@ def _dropped(history: _History, added: int) -> Iterator[ChangeRecord]:
 
 
 def _changed_jumps(
-    commit: OffsetRecord, saved: Mapping[_Key, Change], ids: Sequence[UUID], jump: Move | None, now_ms: int
+    commit: OffsetRecord,
+    saved: Mapping[_Key, Change],
+    ids: Sequence[UUID],
+    passed: range,
+    jump: Move | None,
+    now_ms: int,
+    *,
+    is_first: bool,
 ) -> Iterator[ChangeRecord]:
-    """Yield the records that bring a partition's jumps up to a commit. The last of the topic's `ids` is its current one."""
-    assert commit.value is not None
-    reached = commit.value.offset if jump is None else jump.before
+    """Yield the records that replace the `passed` offsets in a partition's jumps by `jump`.
+
+    The last of the topic's `ids` is its current one. A first commit beyond the jumps may come from a consumer that began at the
+    end of the log, so it changes nothing.
+    """
     for topic_id in ids:
         key = str(topic_id), commit.partition
         earlier = saved.get(key)
         moves = earlier.moves if earlier else ()
-        left = tuple(each._replace(after=min(each.after, reached)) for each in moves if each.before < reached)
+        if is_first and all(each.after <= passed.stop for each in moves):
+            continue
+        left = tuple(part for each in moves for part in _without(each, passed))
         if jump is not None and topic_id == jump.topic_id:
             yield ChangeRecord(commit.group_id, *key, Change(ChangeKind.JUMP, now_ms, "", _merged((*left, jump))))
         elif earlier is not None and left != moves:
-            yield ChangeRecord(commit.group_id, *key, replace(earlier, moves=left) if left else None)
+            yield ChangeRecord(commit.group_id, *key, replace(earlier, moves=_merged(left)) if left else None)
 
 
-def _merged(jumps: tuple[Move, ...]) -> tuple[Move, ...]:
-    if len(jumps) <= _JUMPS_MAX:
-        return jumps
-    first, second, *rest = jumps
-    return (first._replace(after=second.after), *rest)
+def _without(jump: Move, passed: range) -> list[Move]:
+    """Return the parts of a jump before and after some offsets."""
+    if not passed:
+        return [jump]
+    below = jump._replace(after=min(jump.after, passed.start))
+    above = jump._replace(before=max(jump.before, passed.stop))
+    return [each for each in (below, above) if each.before < each.after]
+
+
+def _merged(jumps: Sequence[Move]) -> tuple[Move, ...]:
+    """Return the jumps in the order of their offsets, and at most `_JUMPS_MAX`."""
+    merged = sorted(jumps, key=lambda each: each.before)
+    while len(merged) > _JUMPS_MAX:
+        merged[:2] = [merged[0]._replace(after=merged[1].after)]
+    return tuple(merged)
 
 
 def in_pieces(moves: Sequence[Move]) -> Iterator[tuple[Move, ...]]:

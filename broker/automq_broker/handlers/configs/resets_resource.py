@@ -156,14 +156,21 @@ async def jumps(resource_name: str, context: RequestContext) -> list[ConfigRow]:
             for move in (move for each in former.jumps(group_id) for move in each.moves) if is_visible else ():
                 if trash.current_id(services.metadata.state, move.topic_id) == topic_id:
                     start = max(move.before, _first_recoverable(move, context))
-                    jump = resource.Jump(
-                        group=group_id, partition=move.partition, start_offset=start, end_offset=move.after
-                    )
-                    if start < move.after:
+                    end = min(move.after, _committed(group_id, name, move.partition, context) or 0)
+                    if start < end:
+                        jump = resource.Jump(
+                            group=group_id, partition=move.partition, start_offset=start, end_offset=end
+                        )
                         rows.append(read_only_row(str(len(rows)), jump.model_dump_json()))
                 await slicer.spend(_ROW_COST)
             await slicer.spend(_MOVE_COST)
     return rows
+
+
+def _committed(group_id: str, topic: str, partition: int, context: RequestContext) -> int | None:
+    group = context.services.groups.find(group_id)
+    value = group.offsets.get(topic, partition) if group else None
+    return value.offset if value and value.offset >= 0 else None
 
 
 def _first_recoverable(jump: Move, context: RequestContext) -> int:
@@ -232,9 +239,7 @@ def _plan(undo: _Undo, context: RequestContext, *, to_earliest: bool = False) ->
         if topic_id is None:
             continue
         if (topic := state.live_topic(topic_id)) and undo.topic in ("", topic.name):
-            group = context.services.groups.find(undo.group_id)
-            value = group.offsets.get(topic.name, partition) if group else None
-            current = value.offset if value and value.offset >= 0 else None
+            current = _committed(undo.group_id, topic.name, partition, context)
             start = hidden.visible_start(state, topic.streams[partition])
             gaps = offset_gaps.of_stream(state, topic.streams[partition])
             _add_partition(plan, topic, path, current, start, gaps, to_earliest=to_earliest)

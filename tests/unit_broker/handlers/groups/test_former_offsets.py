@@ -385,6 +385,33 @@ async def test_an_undo_over_hidden_records_that_the_group_had_read_is_no_jump():
 
 
 @story
+async def test_an_undo_that_moves_a_group_forward_again_lists_what_it_has_still_not_read():
+    async with clients() as c:
+        await c.broker.commit(10)
+        await c.hide(100)
+        await c.broker.commit(150)
+        await c.hide(5)
+        await c.commit(ADMIN, 10)
+        await c.broker.commit(40)
+        assert await c.jumps() == []
+        assert await c.undo() == {"t": 150}
+        assert await c.jumps() == [(40, 100)]
+
+
+@story
+async def test_a_group_that_has_read_its_missed_records_is_no_longer_listed():
+    async with clients() as c:
+        await c.broker.commit(10)
+        await c.hide(100)
+        await c.broker.commit(150)
+        await c.hide(5)
+        await c.commit(ADMIN, 10)
+        await c.broker.commit(60)
+        await c.broker.commit(160)
+        assert await c.jumps() == []
+
+
+@story
 async def test_a_group_that_goes_back_keeps_only_the_jumps_before_it_also_under_another_topic_name():
     async with clients() as c:
         await c.write(150)
@@ -396,6 +423,7 @@ async def test_a_group_that_goes_back_keeps_only_the_jumps_before_it_also_under_
         await c.broker.delete()
         await c.broker.settled()
         await c.broker.restore(name="old")
+        await asyncio.sleep(1)  # until the group has its offset under the new name
         assert await c.jumps("old") == [(10, 60)]
         await c.commit(ADMIN, 10, topic="old")
         assert await c.jumps("old") == []
