@@ -1,6 +1,7 @@
 """Runs seeds sequentially or in parallel. Every 20th seed runs twice, and both traces must be equal."""
 
 import multiprocessing
+import os
 import re
 import sys
 import time
@@ -8,6 +9,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
 from dataclasses import replace
+from functools import partial
+from unittest.mock import patch
 
 from sim.cluster.options import expand_cluster
 from sim.options import Options, expand
@@ -16,6 +19,8 @@ from sim.run import Outcome
 from sim.simulation import simulate
 
 TWICE_EVERY = 20
+FIXED_HASHES = {"PYTHONHASHSEED": "0"}
+"""The environment of a process that runs seeds. A link's requests follow the order of sets of names."""
 FOUND = 3
 """The exit code when an expected violation is found. An exception exits with 1."""
 
@@ -26,9 +31,10 @@ def options_of(seed: int, minutes: float, brokers: int, workload: str = "plain")
     return replace(options, workload=workload)
 
 
-def run_one(seed: int, minutes: float, brokers: int = 1, workload: str = "plain") -> Outcome:
+def run_one(seed: int, minutes: float, brokers: int = 1, workload: str = "plain", is_verbose: bool = False) -> Outcome:
     """Run one seed. A seed that produces two different traces fails."""
-    outcome = simulate(options_of(seed, minutes, brokers, workload))
+    show = partial(print, flush=True) if is_verbose else None
+    outcome = simulate(options_of(seed, minutes, brokers, workload), show=show)
     if seed % TWICE_EVERY == 0 and outcome.violation is None:
         again = simulate(options_of(seed, minutes, brokers, workload))
         if again.digest != outcome.digest:
@@ -37,15 +43,17 @@ def run_one(seed: int, minutes: float, brokers: int = 1, workload: str = "plain"
 
 
 def run_many(
-    seeds: Iterable[int], minutes: float, jobs: int, brokers: int = 1, workload: str = "plain"
+    seeds: Iterable[int], minutes: float, jobs: int, brokers: int = 1, workload: str = "plain", is_verbose: bool = False
 ) -> Iterator[Outcome]:
     """Run the seeds in `jobs` processes, and yield the outcomes in seed order."""
+    ahead_max = 0 if jobs == 1 else 2 * jobs
     with ProcessPoolExecutor(jobs, mp_context=multiprocessing.get_context("spawn")) as pool:
         ahead: list[Future[Outcome]] = []
         try:
             for seed in seeds:
-                ahead.append(pool.submit(run_one, seed, minutes, brokers, workload))
-                if len(ahead) > 2 * jobs:
+                with patch.dict(os.environ, FIXED_HASHES):  # a submission may start a process
+                    ahead.append(pool.submit(run_one, seed, minutes, brokers, workload, is_verbose))
+                if len(ahead) > ahead_max:
                     yield ahead.pop(0).result()
             while ahead:
                 yield ahead.pop(0).result()
@@ -68,7 +76,7 @@ def run(
     deadline = time.monotonic() + 60 * wall_minutes if wall_minutes is not None else float("inf")
     failed: list[int] = []
     total, sums = 0, Counter[str]()
-    for outcome in _outcomes(seeds, minutes, jobs, is_verbose, brokers, workload):
+    for outcome in run_many(seeds, minutes, 1 if is_verbose else jobs, brokers, workload, is_verbose):
         print(line_of(outcome), flush=True)
         total += 1
         sums.update(outcome.counts)
@@ -81,16 +89,6 @@ def run(
     print(", ".join(f"{count} {name}" for name, count in sums.items()))
     print(f"{total} seeds, {sums['faults']} faults, {len(failed)} failed{': ' if failed else ''}{shown}")
     return not failed
-
-
-def _outcomes(
-    seeds: Iterable[int], minutes: float, jobs: int, is_verbose: bool, brokers: int, workload: str = "plain"
-) -> Iterator[Outcome]:
-    if is_verbose:
-        return (simulate(options_of(seed, minutes, brokers, workload), show=print) for seed in seeds)
-    if jobs > 1:
-        return run_many(seeds, minutes, jobs, brokers, workload)
-    return (run_one(seed, minutes, brokers, workload) for seed in seeds)
 
 
 def first_failure(seeds: range, minutes: float, brokers: int, workload: str = "plain") -> Outcome | None:

@@ -20,6 +20,7 @@ from sim.trace import Trace
 from sim.transactions.run import TransactionRun
 from sim.trash.run import ClusterTrashRun, StandaloneTrashRun
 from sim.undelete import ClusterUndeleteRun, StandaloneUndeleteRun
+from sim.undos.run import ClusterUndosRun, StandaloneUndosRun
 from sim.wal_losses import WalLossRun
 from sim.world import World
 
@@ -33,6 +34,7 @@ _RUNS = {
     "pools": PoolsRun,
     "trash": ClusterTrashRun,
     "undelete": ClusterUndeleteRun,
+    "undos": ClusterUndosRun,
     "copies": CopiesRun,
     "copies transactions": CopiedTransactionsRun,
     "copies groups": CopiedGroupsRun,
@@ -40,7 +42,7 @@ _RUNS = {
 
 
 def simulate(options: Options, *, show: Callable[[str], None] | None = None, world_of: Any = World) -> Outcome:
-    """Run a seed. The same options give the same trace, also in another interpreter."""
+    """Run a seed. The same options give the same trace, also in another interpreter with the same hash seed."""
     logger = logging.getLogger()
     level = logger.level
     logger.setLevel(logging.CRITICAL + 1)
@@ -73,6 +75,8 @@ async def _outcome(options: Options, trace: Trace, world_of: Any) -> Outcome:
         return await StandaloneTrashRun(options, trace).outcome()
     if options.workload == "undelete":
         return await StandaloneUndeleteRun(options, trace).outcome()
+    if options.workload == "undos":
+        return await StandaloneUndosRun(options, trace).outcome()
     if options.workload == "wal loss":
         return await WalLossRun(options, trace).outcome()
     return await Run(options, trace, world_of).outcome()

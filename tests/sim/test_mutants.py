@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from sim.command import FOUND, begins_with_any
+from sim.command import FIXED_HASHES, FOUND, begins_with_any
 
 ROOT = Path(__file__).resolve().parents[2]
 BROKER = ROOT / "broker" / "automq_broker"
@@ -607,6 +607,21 @@ MUTANTS = {
         ("U2",),
         workload="undelete",
     ),
+    "an undo that is cut short by hidden records and leaves no trace": Mutant(
+        (Edit("groups/former_offsets.py", "former.get((record.topic, record.partition), committed)", "committed"),),
+        ("M3",),
+        workload="undos",
+    ),
+    "a standby that deletes for good what its primary hides": Mutant(
+        (Edit("link/replication/starts.py", "may_hide = _may_hide(engine, follower)", "may_hide = False"),),
+        ("M5",),
+        workload="undos",
+    ),
+    "an erasure that compacts all topics": Mutant(
+        (Edit("engine/erasure.py", "clean_now(selection.has)", "clean_now(lambda _: True)"),),
+        ("M6",),
+        workload="undos",
+    ),
     "a fast path without the offset limit": Mutant(
         (Edit("log/partition.py", "            and count <= self.offset_limit - self.end_offset\n", ""),),
         ("G1", "G2"),
@@ -656,6 +671,8 @@ IN_CI = (
     "a stopping follower that abandons a silent leader",
     "a fenced leader whose responses veto its takeover without limit",
     "a fast path without the offset limit",
+    "an undo that is cut short by hidden records and leaves no trace",
+    "a standby that deletes for good what its primary hides",
 )
 """A mutant or two for each kind of simulation show that its checks still work. `make test-all` runs the others."""
 
@@ -672,7 +689,7 @@ def test_the_simulator_finds(name: str, tmp_path: Path) -> None:
     for edit in mutant.edits:
         copy = tmp_path / edit.package.name / edit.module
         copy.write_text(copy.read_text().replace(edit.old, edit.new))
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(map(str, (tmp_path, *sys.path)))}
+    environment = {**os.environ, **FIXED_HASHES, "PYTHONPATH": os.pathsep.join(map(str, (tmp_path, *sys.path)))}
     found = subprocess.run(
         [
             sys.executable,

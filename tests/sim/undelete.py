@@ -134,7 +134,7 @@ class _Witness(Client):
             )
 
 
-def _with_frequent_retention(options):
+def with_frequent_retention(options):
     """The erasure deadline of other seeds would end the trash's time."""
     engine = replace(
         options.engine, retention_interval_s=1.0, upload_interval_s=1.0, erasure_deadline_ms=7 * 86_400_000
@@ -199,14 +199,14 @@ class StandaloneUndeleteRun(_UndeleteRun):
     """A run with one broker."""
 
     def __init__(self, options, trace):
-        super().__init__(_with_frequent_retention(options), trace, World)
+        super().__init__(with_frequent_retention(options), trace, World)
 
 
 class ClusterUndeleteRun(_UndeleteRun, ClusterRun):
     """A run with several brokers, moves and takeovers."""
 
     def __init__(self, options, trace):
-        super().__init__(_with_frequent_retention(options), trace)
+        super().__init__(with_frequent_retention(options), trace)
 
     def _make_clients(self):
         return [*super()._make_clients(), Mover(self._scene, "mover")]

@@ -35,6 +35,7 @@ Examples:
 @click.option("--pools", is_flag=True, help="Simulate zonal and regional topics. Requires several brokers.")
 @click.option("--trash", is_flag=True, help="Simulate topics that are deleted, restored and purged.")
 @click.option("--undelete", is_flag=True, help="Simulate records that are removed and undeleted.")
+@click.option("--undos", is_flag=True, help="Simulate pairs of mistakes and their undos, with erasures and a standby.")
 @click.option("--points", is_flag=True, help="Simulate restore points. Requires several brokers.")
 @click.option("--imports", is_flag=True, help="Simulate topic imports. Requires several brokers.")
 @click.option(
@@ -62,6 +63,7 @@ def command(
     pools: bool,
     trash: bool,
     undelete: bool,
+    undos: bool,
     points: bool,
     imports: bool,
     copies: bool,
@@ -84,6 +86,7 @@ def command(
         "pools": pools,
         "trash": trash,
         "undelete": undelete,
+        "undos": undos,
         "points": points,
         "imports": imports,
     }
@@ -94,7 +97,7 @@ def command(
         raise click.UsageError(f"--copies and --{workload} are different workloads: choose one")
     if copies and brokers < _BROKERS_FOR_COPIES:
         raise click.UsageError(f"--copies needs --brokers {_BROKERS_FOR_COPIES} or more")
-    if workload not in ("plain", "trash", "undelete") and brokers == 1:
+    if workload not in ("plain", "trash", "undelete", "undos") and brokers == 1:
         raise click.UsageError(f"--{workload} needs --brokers 2 or more")
     if not (_TESTS / "sim" / "command.py").exists():
         raise Refused("automq sim belongs to the source tree: run it from a checkout, after `make setup`")

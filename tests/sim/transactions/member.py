@@ -76,9 +76,9 @@ class TransactionalMember(TransactionalBroker, Member):
         with suppress(PeerUnavailable):
             await self._call(node_id, request)
 
-    async def _call(self, node_id: NodeId, request: Any) -> Any:
+    async def _call(self, node_id: NodeId, request: Any, timeout_s: float = _CALL_TIMEOUT_S) -> Any:
         """Call any listening process of the node, which may be a replaced one."""
         endpoints = [endpoint for endpoint, each in self._network.processes.items() if each.node_id == node_id]
         if not endpoints:
             raise PeerUnavailable("connection refused (twin)")
-        return await self._network.peers(self.endpoint).call(self._rng.choice(endpoints), request, _CALL_TIMEOUT_S)
+        return await self._network.peers(self.endpoint).call(self._rng.choice(endpoints), request, timeout_s)
