@@ -3,7 +3,6 @@
 #
 #   zones: [eu-central-1a, eu-central-1b, eu-central-1c]
 #   wal: {storageClassName: gp3, size: 10Gi}
-#   secondPool: {replicas: 3, wal: {type: S3}}
 #   relay: {enabled: true}
 #   schemaRegistry: {enabled: true}
 #   tables: {catalog: {uri: https://catalog.example.com, secret: catalog}}

@@ -63,7 +63,6 @@ class Load(Question):
     retention_s: float = Field(ge=0, le=1e10)
     zones: int = Field(ge=1, le=16)
     batch_bytes: float | None = Field(default=None, ge=BATCH_BYTES_MIN, le=1e9)
-    regional_share: float | None = Field(default=None, ge=0, lt=1)
     replicated_share: float | None = Field(default=None, ge=0, le=1)
 
 

@@ -22,7 +22,7 @@ _BROKER_CORES = given("broker_cores", BROKER_CORES, "", "a broker has one event 
 _SEGMENT_SIZE = given("bulk_size", (8 << 20) / MB, "MB", "a broker writes its S3 WAL earlier once 8 MiB are waiting")
 _COPY_ENDS = given("copy_ends", 2, "", "assumed: sending a copy and receiving it each cost as much CPU as a read")
 _BROKERS_LEAST = 3
-_REGIONAL_BROKERS_LEAST = 2
+_S3_WAL_BROKERS_LEAST = 2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,7 +30,7 @@ class Deployment:
     """The number of brokers and WAL disks and the S3 request rates from which an AutoMQ cluster's cost is computed.
 
     `puts` and `gets` are per second and exclude WAL requests. Fields that are None are derived from the number of
-    brokers. `regional_brokers` is how many of the brokers have their WAL in the bucket, if there are two pools.
+    brokers. `s3_wal_brokers` is how many of the brokers have their WAL in the bucket, if there are two pools.
     `has_adopter_room` adds the CPU that a failover needs on a second node, in each zone with only one WAL volume.
     """
 
@@ -39,7 +39,7 @@ class Deployment:
     gets: Term
     wal_disks: Term | None = None
     wal_puts: Term | None = None
-    regional_brokers: Term | None = None
+    s3_wal_brokers: Term | None = None
     has_adopter_room: bool = False
 
 
@@ -118,7 +118,7 @@ def sized(load: Workload, prices: Prices, *, is_wal_in_bucket: bool = False) -> 
 
 
 def sized_as_two_pools(load: Workload, share: Term, prices: Prices) -> Deployment:
-    """Return a deployment with a regional pool for `share` of the traffic, and a pool with disks for the rest."""
+    """Return a deployment with a pool with S3 WALs for `share` of the traffic, and one with disks for the rest."""
 
     def pool(name: str, part: Term, least: int, *, is_wal_in_bucket: bool) -> Term:
         # The demand is that of the whole ingest with this pool's share of copies.
@@ -128,9 +128,9 @@ def sized_as_two_pools(load: Workload, share: Term, prices: Prices) -> Deploymen
         busy = largest(*demands(alike, prices, is_wal_in_bucket=is_wal_in_bucket).values()) * part
         return _pool(load, busy.named(f"busy_{name}"), least, prices).named(name)
 
-    zonal = pool("zonal_brokers", 1 - share, _BROKERS_LEAST, is_wal_in_bucket=False)
-    regional = pool("regional_brokers", share, _REGIONAL_BROKERS_LEAST, is_wal_in_bucket=True)
-    return replace(sized(load, prices), brokers=(zonal + regional).named("brokers"), regional_brokers=regional)
+    on_disks = pool("disk_brokers", 1 - share, _BROKERS_LEAST, is_wal_in_bucket=False)
+    in_bucket = pool("s3_wal_brokers", share, _S3_WAL_BROKERS_LEAST, is_wal_in_bucket=True)
+    return replace(sized(load, prices), brokers=(on_disks + in_bucket).named("brokers"), s3_wal_brokers=in_bucket)
 
 
 def _pool(load: Workload, busy: Term, least: int, prices: Prices) -> Term:
@@ -139,8 +139,8 @@ def _pool(load: Workload, busy: Term, least: int, prices: Prices) -> Term:
 
 
 def with_disks(load: Workload, prices: Prices) -> System:
-    """Return the cost of the recommended cluster with WAL volumes, and a second pool if there are regional topics."""
-    if (share := load.regional_share) is None:
+    """Return the cost of the recommended cluster with WAL volumes, and with a second pool if the workload has one."""
+    if (share := load.s3_wal_share) is None:
         return wal_on_disk(load, sized(load, prices), prices)
     return two_pools(load, sized_as_two_pools(load, share, prices), prices)
 
@@ -154,14 +154,14 @@ def running(usage: Usage) -> Deployment:
     """Return the deployment of a running cluster."""
     disks = given("wal_disks", usage.wal_disk_bytes / GB, "GB", "the capacity of all write-ahead logs")
     pool = usage.regional_pool
-    regional = None if pool is None else given("regional_brokers", pool.brokers, "", "those with a WAL in the bucket")
+    in_bucket = None if pool is None else given("s3_wal_brokers", pool.brokers, "", "those with a WAL in the bucket")
     return Deployment(
         brokers=given("brokers", usage.brokers, "", "the active brokers of this cluster"),
         puts=counter("puts", usage.puts_per_s, "1/s", usage),
         gets=counter("gets", usage.gets_per_s, "1/s", usage),
         wal_disks=disks if usage.wal_puts_per_s is None or pool else None,
         wal_puts=None if usage.wal_puts_per_s is None else counter("wal_puts", usage.wal_puts_per_s, "1/s", usage),
-        regional_brokers=regional,
+        s3_wal_brokers=in_bucket,
     )
 
 
@@ -184,14 +184,15 @@ def wal_in_bucket(load: Workload, deployment: Deployment, prices: Prices) -> Sys
 def two_pools(load: Workload, deployment: Deployment, prices: Prices) -> System:
     """Return the cost of a deployment with both kinds of WAL.
 
-    The regional brokers count as busy at any share of the traffic, because they also store the offset commits.
+    The brokers with an S3 WAL count as busy at any share of the traffic, because they store the offset commits.
     """
-    share, regional = load.regional_share, deployment.regional_brokers
-    if share is None or regional is None:
-        raise Bug("the workload or the deployment has no regional pool")
-    puts = deployment.wal_puts or largest(regional * _SEGMENT_RATE, load.ingest * share / _SEGMENT_SIZE)
+    share = load.s3_wal_share
+    in_bucket = deployment.s3_wal_brokers
+    if share is None or in_bucket is None:
+        raise Bug("the workload or the deployment has no second pool")
+    puts = deployment.wal_puts or largest(in_bucket * _SEGMENT_RATE, load.ingest * share / _SEGMENT_SIZE)
     wal = (
-        *_volumes(load, load.ingest * (1 - share), deployment.brokers - regional, deployment, prices),
+        *_volumes(load, load.ingest * (1 - share), deployment.brokers - in_bucket, deployment, prices),
         line_items.requests("PUT for the WAL", puts, prices.put_price),
     )
     return System("automq-two-pools", "AutoMQ, two pools", deployment.brokers, _lines(load, deployment, prices, *wal))

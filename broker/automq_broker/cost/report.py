@@ -46,7 +46,7 @@ def of_workload(load: Workload, prices: Prices) -> Cost:
 def of_workload_in_steps(load: Workload, prices: Prices) -> Steps[Cost]:
     """See `of_workload`."""
     ours = [automq.wal_on_disk(load, automq.sized(load, prices), prices), automq.without_disks(load, prices)]
-    if load.regional_share is not None:
+    if load.s3_wal_share is not None:
         ours.insert(0, automq.with_disks(load, prices))
     return _cost(load, ours, prices, None)
 
@@ -117,7 +117,7 @@ def _zone_systems(load: Workload, prices: Prices) -> list[System]:
     if load.zones.value == 1:
         return []
     local, relayed = load.with_local_consumers(), load.with_relay()
-    pools = "" if load.regional_share is None else ", two pools"
+    pools = "" if load.s3_wal_share is None else ", two pools"
     systems = {
         ("automq-rack-aware", f"Rack-aware clients{pools}"): automq.with_disks(local, prices),
         ("automq-relay", f"Relay{pools}"): automq.with_disks(relayed, prices),
@@ -222,7 +222,7 @@ def _notes(load: Workload, prices: Prices, usage: Usage | None, bills: Sequence[
         yield _capacity_note(load, prices, next(bill.brokers for bill in bills if bill.system == "automq"))
         yield _uploads_note(load, prices)
         yield from copies.notes_of_workload(load, prices)
-    if (share := load.regional_share) is not None:
+    if (share := load.s3_wal_share) is not None:
         yield _pools_note(load, share, prices, usage)
     if usage is not None and usage.zone_traffic is not None:
         yield (
@@ -249,11 +249,11 @@ def _stored_note(size_bytes: int, what: str, command: str, bill: Bill) -> str:
 
 def _pools_note(load: Workload, share: Term, prices: Prices, usage: Usage | None) -> str:
     deployment = automq.sized_as_two_pools(load, share, prices) if usage is None else automq.running(usage)
-    regional = deployment.regional_brokers.value if deployment.regional_brokers else 0
+    in_bucket = deployment.s3_wal_brokers.value if deployment.s3_wal_brokers else 0
     divided = "" if usage is None else " The cost of both kinds of WAL is divided among all topics."
     return (
-        f"With two pools, {regional:.0f} of the {deployment.brokers.value:.0f} brokers have their WAL in the bucket and "
-        f"take {share.value * 100:.3g} % of the ingest. Their topics survive the loss of a zone without copies.{divided}"
+        f"With two pools, {in_bucket:.0f} of the {deployment.brokers.value:.0f} brokers have their WAL in the bucket and "
+        f"take {share.value * 100:.3g} % of the ingest.{divided}"
     )
 
 

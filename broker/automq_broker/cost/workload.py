@@ -42,7 +42,7 @@ class Workload:
     """The MB/s that relays carry between zones, in both directions."""
     is_relayed_evenly: bool = True
     """Whether all relays are assumed to carry equal shares. Measured traffic often comes from one zone."""
-    regional_share: Term | None = None
+    s3_wal_share: Term | None = None
     """The share of the traffic that goes to a second pool, whose WALs are in the bucket. None for a single pool."""
     copied: Term = _NOT_COPIED
     """The MB/s of the ingest that brokers with a zonal WAL also send to a follower."""
@@ -114,17 +114,17 @@ def described(
     zones: int,
     batch_bytes: float | None = None,
     partitions: int | None = None,
-    regional_share: float | None = None,
+    s3_wal_share: float | None = None,
     replicated_share: float | None = None,
     has_tls: bool = True,
 ) -> Workload:
     """Return a steady workload that has been running for at least its retention time.
 
-    Replicated topics are on the disks, so they have at most the share that a regional pool leaves.
+    Replicated topics are on the disks, so they have at most the share that a pool with S3 WALs leaves.
     """
     ingest = given("ingest", bytes_per_s / MB, "MB/s", "given")
     retention = given("retention", retention_s, "s", "given")
-    share = min(replicated_share or 0, 1 - (regional_share or 0))
+    share = min(replicated_share or 0, 1 - (s3_wal_share or 0))
     copied = (ingest * given("replicated_share", share, "", "given")).named("copied", "MB/s") if share else _NOT_COPIED
     return Workload(
         ingest=ingest,
@@ -134,7 +134,7 @@ def described(
         given_partitions=None if partitions is None else given("partitions", partitions, "", "given"),
         zones=given("zones", zones, "", "given"),
         batch_size=_DEFAULT_BATCH if batch_bytes is None else given("batch_size", batch_bytes, "B", "given"),
-        regional_share=None if regional_share is None else given("regional_share", regional_share, "", "given"),
+        s3_wal_share=None if s3_wal_share is None else given("s3_wal_share", s3_wal_share, "", "given"),
         copied=copied,
         copied_crossing=copied if zones > 1 else _NOT_COPIED,
         has_tls=has_tls,
@@ -154,7 +154,7 @@ def counted(usage: Usage, *, has_relay: bool = True) -> Workload:
     )
     if (pool := usage.regional_pool) is not None:
         share = pool.bytes_in_per_s / usage.bytes_in_per_s if usage.bytes_in_per_s else 0.0
-        load = replace(load, regional_share=counter("regional_share", share, "", usage))
+        load = replace(load, s3_wal_share=counter("s3_wal_share", share, "", usage))
     if (copies := usage.copies) is not None and copies.is_enabled:
         load = replace(
             load,

@@ -760,9 +760,9 @@ spec:
                         default: DeleteWhenClean
               secondPool:
                 type: object
-                description: More brokers, with the other type of WAL, so that each topic can choose its durability. brokers,
-                  wal and autoscaling describe the first pool, on which kubectl scale and HPAs act. Adding it restarts no
-                  broker. Removing it drains its brokers, unless topics need them.
+                description: More brokers, with the other type of WAL, to change that type without an outage. brokers, wal
+                  and autoscaling describe the first pool, on which kubectl scale and HPAs act. Adding it restarts no broker.
+                  Removing it drains its brokers, unless topics need them.
                 x-kubernetes-validations:
                 - message: secondPool.replicas is outside secondPool.autoscaling.minReplicas and maxReplicas
                   rule: self.autoscaling.mode == 'Watermark' || self.replicas == 0 || (self.autoscaling.minReplicas <= self.replicas

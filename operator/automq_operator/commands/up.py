@@ -75,7 +75,7 @@ Examples:
 @click.option(
     "--second-pool",
     type=click.IntRange(1, _BROKERS_MAX),
-    help="Add this many brokers with the kind of WAL that --wal does not name, so that each topic can choose its durability.",
+    help="Add this many brokers with the kind of WAL that --wal does not name, to change the cluster's kind of WAL.",
 )
 @click.option(
     "--zones",

@@ -63,7 +63,7 @@ class AutoMQClusterSpec(Part):
     wal: Wal = Wal()
     """The brokers' write-ahead logs (WALs)."""
     second_pool: SecondPool | None = None
-    """More brokers, with the other type of WAL, so that each topic can choose its durability. brokers, wal and
+    """More brokers, with the other type of WAL, to change that type without an outage. brokers, wal and
     autoscaling describe the first pool, on which kubectl scale and HPAs act.
 
     Adding it restarts no broker. Removing it drains its brokers, unless topics need them.

@@ -67,8 +67,7 @@ def test_the_readme_and_the_zones_guide_have_the_figures_of_the_command(capsys):
         [*(f"{kafka / own:.1f}×" for kafka in kafkas), rate]
         for own, rate in zip([copied, *ours], break_evens, strict=True)
     ]
-    two_pools = totals(estimate(capsys, *workload, "--regional-share", "20%"))["automq-rack-aware"]
-    expected = [copied, bill["automq"], *ours[:2], bill["automq-s3-wal"], ours[2], two_pools, *kafkas]
+    expected = [copied, bill["automq"], *ours[:2], bill["automq-s3-wal"], ours[2], *kafkas]
     listed = [row[1].partition(";")[0].replace(" ", ",") for row in table_rows("docs/deploy/zones.md", "Set-up")]
     assert listed == [f"{each:,.0f}" for each in expected]
 
@@ -79,9 +78,9 @@ def test_a_rate_in_any_unit(rate, capsys):
     assert round(json.loads(capsys.readouterr().out)["bills"][0]["lines"][0]["per_month"]["value"]) == 1391
 
 
-@pytest.mark.parametrize("share", ["20%", "0.2"])
-def test_a_regional_share_adds_a_cluster_with_two_pools(share, capsys):
-    assert run(["cost", "--ingest", "100MB/s", "--regional-share", share, "--json"]) == OK
+@pytest.mark.parametrize("option", ["--s3-wal-share=20%", "--s3-wal-share=0.2", "--regional-share=20%"])
+def test_an_s3_wal_share_adds_a_cluster_with_two_pools(option, capsys):
+    assert run(["cost", "--ingest", "100MB/s", option, "--json"]) == OK
     cost = json.loads(capsys.readouterr().out)
     assert [bill["system"] for bill in cost["bills"][:3]] == ["automq-two-pools", "automq", "automq-s3-wal"]
     assert any("20 % of the ingest" in note for note in cost["notes"])
@@ -95,11 +94,12 @@ def test_a_regional_share_adds_a_cluster_with_two_pools(share, capsys):
         "--ingest 1MB/s --fan-out nan",
         "--ingest 1MB/s --retention 7",
         "--zones 2",
-        "--ingest 1MB/s --regional-share 20",
+        "--ingest 1MB/s --s3-wal-share 20",
+        "--s3-wal-share 20%",
         "--regional-share 20%",
         "--replicated-share 20%",
         "--ingest 1MB/s --replicated-share 3",
-        "--ingest 1MB/s --regional-share 20% --replicated-share 90%",
+        "--ingest 1MB/s --s3-wal-share 20% --replicated-share 90%",
         "--no-tls --json",
         "--partitions 24",
         "--ingest 1MB/s --by user",

@@ -127,8 +127,8 @@ def test_a_busy_wal_in_the_bucket_pays_for_every_full_segment():
 
 
 def test_two_pools_pay_for_the_machines_and_the_wal_of_each():
-    """Each pool has one broker in each zone. A busy regional broker writes four segments a second, for $52.56."""
-    cost = cost_of(regional_share=0.2)
+    """Each pool has one broker in each zone. A busy broker with an S3 WAL writes four segments a second, for $52.56."""
+    cost = cost_of(s3_wal_share=0.2)
     pools, disk, *_ = cost.bills
     assert dollars(pools) == {**dollars(disk), "brokers": 715, "PUT for the WAL": 158}
     assert cost.bills[1:] == cost_of().bills
@@ -137,13 +137,13 @@ def test_two_pools_pay_for_the_machines_and_the_wal_of_each():
 
 
 @pytest.mark.parametrize(
-    ("share", "zonal", "regional", "puts"), [(0, 33, 3, 12), (0.25, 24, 12, 48), (0.9, 6, 33, 132)]
+    ("share", "on_disks", "in_bucket", "puts"), [(0, 33, 3, 12), (0.25, 24, 12, 48), (0.9, 6, 33, 132)]
 )
-def test_each_pool_is_sized_for_its_share(share, zonal, regional, puts):
+def test_each_pool_is_sized_for_its_share(share, on_disks, in_bucket, puts):
     """1 GB/s on small partitions sends 5 GB/s with disks and 6 GB/s with a WAL in the bucket, and a machine may send 163.8 MB/s."""
-    pools = cost_of(bytes_per_s=1e9, regional_share=share, partitions=10_000).bills[0]
-    assert pools.brokers == zonal + regional
-    assert dollars(pools)["volumes"] == round(zonal * 1.6)
+    pools = cost_of(bytes_per_s=1e9, s3_wal_share=share, partitions=10_000).bills[0]
+    assert pools.brokers == on_disks + in_bucket
+    assert dollars(pools)["volumes"] == round(on_disks * 1.6)
     assert dollars(pools)["PUT for the WAL"] == round(puts * 13.14)
 
 
@@ -201,7 +201,7 @@ def test_every_formula_gives_its_figure_from_the_inputs_that_are_shown(seed):
         fan_out=rng.uniform(0, 9),
         retention_s=10 ** rng.uniform(2, 8),
         zones=rng.randint(1, 4),
-        regional_share=rng.random() if seed % 2 else None,
+        s3_wal_share=rng.random() if seed % 2 else None,
         replicated_share=rng.random() if seed % 3 else None,
     )
     counted = [report.of_cluster(usage, Prices()) for usage in (USAGE, MEASURED, TWO_POOLS, with_copies(TWO_POOLS))]
@@ -438,7 +438,7 @@ def test_msk_charges_more_for_brokers_and_storage_and_nothing_for_replication():
     assert [bill.system for bill in cost_of(zones=2).msk_bills] == ["msk-tiered"]
 
 
-@pytest.mark.parametrize("workload", [{}, {"regional_share": 0.2}, {"fan_out": 1, "retention_s": 3600}])
+@pytest.mark.parametrize("workload", [{}, {"s3_wal_share": 0.2}, {"fan_out": 1, "retention_s": 3600}])
 def test_each_set_up_is_cheaper_at_its_break_even_ingest_and_not_at_half_of_it(workload):
     def is_cheaper(index, mb_per_s):
         bills = [bill.per_month for bill in cost_of(bytes_per_s=mb_per_s * 1e6, **workload).zone_bills]

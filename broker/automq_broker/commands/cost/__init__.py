@@ -54,10 +54,10 @@ def _share(text: str) -> float:
     return share
 
 
-def _regional_share(text: str) -> float:
+def _s3_wal_share(text: str) -> float:
     share = _share(text)
     if share == 1:
-        raise click.BadParameter(f"{text!r} is not below 100%. The column 'S3 WAL' prices an all-regional cluster")
+        raise click.BadParameter(f"{text!r} is not below 100%. The column 'S3 WAL' prices a cluster without disks")
     return share
 
 
@@ -68,7 +68,6 @@ Examples:
   automq cost --ingest 100MB/s --fan-out 3 --retention 7d --zones 3
   automq cost --ingest 100MB/s --batch-size 1kB --partitions 2000
   automq cost --ingest 100MB/s --replicated-share 100%
-  automq cost --ingest 100MB/s --regional-share 20%
   automq cost --print-prices > prices.toml; automq cost --prices prices.toml
 """
 )
@@ -120,11 +119,12 @@ Examples:
     help="Share of the traffic in topics with a second copy, which new topics have by default. Default: 0%.",
 )
 @click.option(
-    "--regional-share",
+    "--s3-wal-share",
     metavar="SHARE",
-    type=_regional_share,
-    help="Share of the traffic on a second pool with an S3 WAL, such as 20%. A cluster with two pools is then priced first.",
+    type=_s3_wal_share,
+    help="Also price two pools, as during a change of the WAL's type, with this share of the traffic on S3 WALs.",
 )
+@click.option("--regional-share", "former_s3_wal_share", type=_s3_wal_share, hidden=True)
 @click.option(
     "--tls/--no-tls",
     default=True,
@@ -155,7 +155,8 @@ def command(
     batch_size: float | None,
     partitions: int | None,
     replicated_share: float | None,
-    regional_share: float | None,
+    s3_wal_share: float | None,
+    former_s3_wal_share: float | None,
     tls: bool,
     path: Path | None,
     grouping: str | None,
@@ -169,6 +170,8 @@ def command(
     with --ingest. Also compares the set-ups that avoid traffic between zones and Amazon MSK, and names the clients that
     cause that traffic. For a workload, it computes the number of brokers, and the ingest below which Kafka is cheaper.
     """
+    if s3_wal_share is None:
+        s3_wal_share = former_s3_wal_share
     prices = read_prices(path)
     if print_prices:
         click.echo(prices_file(prices))
@@ -180,8 +183,8 @@ def command(
         cost = _of_cluster(client, prices if path else None)
     elif grouping is not None:
         raise click.UsageError("--by divides the usage of a running cluster and cannot be used with --ingest")
-    elif round((replicated_share or 0) + (regional_share or 0), 9) > 1:
-        raise click.UsageError("--replicated-share and --regional-share are more than 100% together")
+    elif round((replicated_share or 0) + (s3_wal_share or 0), 9) > 1:
+        raise click.UsageError("--replicated-share and --s3-wal-share are more than 100% together")
     else:
         load = described(
             bytes_per_s=ingest,
@@ -190,7 +193,7 @@ def command(
             zones=zones,
             batch_bytes=batch_size,
             partitions=partitions,
-            regional_share=regional_share,
+            s3_wal_share=s3_wal_share,
             replicated_share=replicated_share,
             has_tls=tls,
         )
@@ -203,7 +206,7 @@ def command(
 
 def _of_cluster(client: AdminClient, prices: Prices | None) -> admin.Cost:
     """Return the cost of the running cluster, at the broker's prices unless `prices` is given."""
-    source_of = click.get_current_context().get_parameter_source
+    context = click.get_current_context()
     of_workload = (
         "fan_out",
         "retention",
@@ -211,14 +214,14 @@ def _of_cluster(client: AdminClient, prices: Prices | None) -> admin.Cost:
         "batch_size",
         "partitions",
         "replicated_share",
-        "regional_share",
+        "s3_wal_share",
+        "former_s3_wal_share",
         "tls",
     )
-    if any(source_of(name) is not ParameterSource.DEFAULT for name in of_workload):
-        raise click.UsageError(
-            "--batch-size, --fan-out, --partitions, --regional-share, --replicated-share, --retention, --tls, --no-tls "
-            "and --zones describe a workload and require --ingest"
-        )
+    for option in context.command.params:
+        if option.name in of_workload and context.get_parameter_source(option.name) is not ParameterSource.DEFAULT:
+            names = " or ".join([*option.opts, *option.secondary_opts])
+            raise click.UsageError(f"{names} describes a workload and requires --ingest")
     try:
         cost = client.send_request(admin.COST, admin.Cost)
     except Unreachable as error:

@@ -21,14 +21,13 @@ const IDLE_BYTES_PER_S = 100_000;
 const IDLE = `This cluster is almost idle, so fixed costs dominate. Choose “${OTHER}” to see the cost under load.`;
 const isPartial = (usage) => usage?.silent_brokers.length > 0;
 const isIdle = ({ usage }) => !isPartial(usage) && usage?.bytes_in_per_s < IDLE_BYTES_PER_S;
-const loadOf = ({ ingest, fanOut, days, zones, batch = EXAMPLE.batch, replicated, regional }) => ({
+const loadOf = ({ ingest, fanOut, days, zones, batch = EXAMPLE.batch, replicated }) => ({
   bytes_per_s: ingest * 1e6,
   fan_out: Number(fanOut),
   retention_s: days * 86_400,
   zones: Number(zones),
   batch_bytes: Number(batch),
   replicated_share: replicated ? replicated / 100 : null,
-  regional_share: regional ? regional / 100 : null,
 });
 
 export function Cost() {
@@ -54,7 +53,6 @@ function LoadForm({ described, onSubmit }) {
       ${field("Zones", "zones", { min: 1, max: 16, step: 1 })}
       ${field("Batch size, bytes", "batch", { min: 61, max: 1e9 })}
       ${field("Replicated share, %", "replicated", { max: 100, required: false, placeholder: "0" })}
-      ${field("Regional share, %", "regional", { max: 99.9, required: false, placeholder: "one pool" })}
     <//>
   <//>`;
 }
