@@ -369,7 +369,7 @@ LINK_LAST_KNOWN: Final = PerOwner(_declare("link-last-known", key=_UUID, value=j
 """The source's offsets of each topic that is behind, by topic id. See `link.control.last_known`."""
 
 LINK_SOURCE_GAPS: Final = PerOwner(_declare("link-source-gaps", key=INTEGER, value=_GAPS))
-"""The offsets that the source skips, by the stream id of a copy that is being promoted. See `control.link_gaps`."""
+"""The offsets that the source skips, by the stream id of the copy. See `link.control.source_gaps`."""
 
 LINK_FAILING_STEPS: Final = PerOwner(_declare("link-failing-steps", key=TEXT, value=TEXT))
 """A message about each of the controller's steps that keeps failing, by the reason that the status shows."""

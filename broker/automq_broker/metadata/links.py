@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import Final
 from uuid import UUID
 
+from automq_broker.contract.offset_gaps import Gaps
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
 from automq_broker.metadata import json_rows, keyspaces
 from automq_broker.metadata.commands import Command, SetConfigs
@@ -302,6 +303,11 @@ def last_known(state: StateTables, link_name: str, topic_id: UUID) -> LastKnown:
     keyspace = keyspaces.LINK_LAST_KNOWN.of(link_name)
     stored = keyspace.get(state, topic_id) or keyspace.get(state, ALL_TOPICS)
     return stored or LastKnown(reached_ms=copy_since_ms(state, link_name, topic_id))
+
+
+def source_gaps(state: StateTables, link_name: str, stream_id: int) -> Gaps:
+    """Return the offsets that the source is known to skip in the partition of which this stream is the copy."""
+    return keyspaces.LINK_SOURCE_GAPS.of(link_name).get(state, stream_id) or ()
 
 
 def gap_of(state: StateTables, link: Link, name: str, topic_id: UUID, index: int) -> Gap | None:

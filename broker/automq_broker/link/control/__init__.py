@@ -3,8 +3,8 @@
 `link.replication` copies the records at each leader. This package only changes metadata rows, which the leaders follow.
 
 - `loop` runs at the active controller. It links new topics and copies configs (`topic_sync`), copies ACLs (`acl_sync`),
-  stores the source's ends (`last_known`), and finishes cut-overs (`cutover`, `fence`). Each step follows from the metadata,
-  so a new controller continues.
+  stores the source's ends and gaps (`last_known`, `source_gaps`), and finishes cut-overs (`cutover`, `fence`). Each step
+  follows from the metadata, so a new controller continues.
 - `service` answers the admin API at any broker, with `monitor`, `health` and `views` (status), `definitions` (create,
   change, delete), `promotion` (promote, failover, reverse), `changes` (the other actions), `verify`, and `check` with
   `check_access`, `check_groups` and `findings`.

@@ -13,6 +13,7 @@ from automq_broker.link.control.context import TRANSIENT, Context
 from automq_broker.link.control.cutover import Cutovers
 from automq_broker.link.control.last_known import LastKnownWriter
 from automq_broker.link.control.monitor import Monitor, StartTask
+from automq_broker.link.control.source_gaps import SourceGapsSync
 from automq_broker.link.control.topic_sync import TopicSync
 from automq_broker.link.rules.notes import Notes
 from automq_broker.metadata import keyspaces, links
@@ -38,6 +39,7 @@ class LinkTasks:
         self._name = name
         self._topics = TopicSync(context)
         self._last_known = LastKnownWriter(context)
+        self._source_gaps = SourceGapsSync(context)
         self._failing_since: dict[str, float] = {}
         self.cutovers = Cutovers(context)
         self.link_changed = asyncio.Event()
@@ -49,6 +51,7 @@ class LinkTasks:
             self._repeat("synchronisation", self._synchronise, self.link_changed),
             self._repeat("cut-over", self._cut_over, self.rows_changed),
             self._repeat("measurement", self._measure, asyncio.Event()),
+            self._repeat("offset gaps", self._read_gaps, asyncio.Event()),
         )
         await gather_or_cancel([asyncio.create_task(each) for each in loops])
 
@@ -90,6 +93,12 @@ class LinkTasks:
     async def _measure(self, link: Link) -> float:
         if (measured := await self._monitor.recent(link)) is not None:
             await self._last_known.store_if_due(link, measured)
+        return SYNC_INTERVAL_S
+
+    async def _read_gaps(self, link: Link) -> float:
+        measured = self._monitor.last(link)
+        if measured is not None and measured.source is not None and measured.source.is_automq:
+            await self._source_gaps.step(link)
         return SYNC_INTERVAL_S
 
     async def _repeat(self, what: str, step: Callable[[Link], Awaitable[float]], wake: asyncio.Event) -> None:

@@ -11,6 +11,7 @@ from uuid import UUID
 
 from automq_broker.concurrency.time_slicer import Priority, TimeSlicer, run_sliced
 from automq_broker.contract.admin.links import LinkProblem, LinkProgress
+from automq_broker.contract.offset_gaps import distance
 from automq_broker.kernel.steps import Steps
 from automq_broker.link.control.context import Context, Linked, error_name, partitions_of, problem, source_problem
 from automq_broker.link.control.discovery import discover, mismatch
@@ -23,7 +24,7 @@ from automq_broker.metadata.links import EARLIEST, LastKnown, Link, TopicState
 from automq_broker.wire.codes import ErrorCode
 
 _SOURCE_TIMEOUT_S: Final = 8.0
-_PARTITION_COST: Final = 6
+_PARTITION_COST: Final = 8
 _FRESH_S: Final = 1.0
 _USABLE_S: Final = 30.0
 _WAIT_S: Final = 1.5
@@ -294,18 +295,20 @@ class Monitor:
         has_leader_heard = progress.source_end != UNKNOWN
         is_current = end != UNKNOWN or (has_leader_heard and not progress.lag_seconds)
         lacking = 0 if start == UNKNOWN else max(0, answers.own_starts.get(key, 0) - start)
+        state = self._context.metadata.state
+        stream_id = linked.topic.partitions[key.partition].stream_id
         if start == UNKNOWN:
-            stream_id = linked.topic.partitions[key.partition].stream_id
-            own_start = hidden.visible_start(self._context.metadata.state, stream_id)
+            own_start = hidden.visible_start(state, stream_id)
             start = max(progress.source_start, known.start(key.partition), own_start)
         if end == UNKNOWN:
             end = max(progress.source_end, known.end(key.partition))
-        lag = max(0, end - max(progress.copied_end, start))
+        gaps = links.source_gaps(state, linked.row.link, stream_id)
+        lag = max(0, distance(gaps, max(progress.copied_end, start), end))
         lag_seconds = progress.lag_seconds if lag or not is_current else 0.0
         # A new leader counts from its own start. The stored time is up to a minute too early for a topic that keeps up.
         if not has_leader_heard and (not is_current or (lag and known.ends)):
             lag_seconds = max(lag_seconds, (self._context.clock.now_ms() - known.reached_ms) / 1000)
-        copied = max(0, progress.copied_end - start - lacking)
+        copied = max(0, distance(gaps, start + lacking, progress.copied_end))
         return _Offsets(start, end, is_current, copied, lag, lacking, lag_seconds)
 
     def _from_metadata(self, linked: Linked, partition: TopicPartition) -> PartitionProgress:

@@ -8,9 +8,9 @@ from typing import Final
 from uuid import UUID
 
 from automq_broker.contract.admin import links as api
-from automq_broker.contract.offset_gaps import GAP_OFFSETS, Gaps
+from automq_broker.contract.offset_gaps import GAP_OFFSETS
 from automq_broker.contract.terminal import shell_command
-from automq_broker.link.control import definitions, fence, guarantees, health, last_known, readers
+from automq_broker.link.control import definitions, fence, guarantees, health, last_known, readers, source_gaps
 from automq_broker.link.control.context import Context, Linked, all_groups, error_name, listed, problem, source_problem
 from automq_broker.link.control.discovery import mismatch
 from automq_broker.link.control.monitor import Measurement, Monitor
@@ -111,22 +111,9 @@ async def _check(
         refused = (await sync_configs(context, link, [each.name for each in batch])).refused
         plan.problems += (problem(name, "PolicyViolation", why) for name, why in refused.items())
         if measured.source is not None and measured.source.is_automq:
-            await _store_source_gaps(context, source, link, batch)
+            await source_gaps.store(context, link, batch)
     plan.problems += guarantees.missing(context, link, batch, is_failover=False)
     plan.warnings += guarantees.hold_warnings(context, batch)
-
-
-async def _store_source_gaps(context: Context, source: Source, link: Link, batch: Sequence[Linked]) -> None:
-    """Store the offsets that the source skips, which the topics take over when they are promoted."""
-    found = await source.offset_gaps({each.name for each in batch})
-    topics = {each.name: each.topic for each in batch}
-    gaps: dict[int, Gaps] = {
-        topics[name].partitions[index].stream_id: skipped
-        for (name, index), skipped in found.items()
-        if index < len(topics[name].partitions)
-    }
-    if gaps:
-        await context.metadata.submit(keyspaces.LINK_SOURCE_GAPS.of(link.name).command(gaps))
 
 
 def _copy_problem(linked: Linked, measured: Measurement) -> api.LinkProblem | None:

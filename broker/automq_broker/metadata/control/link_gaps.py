@@ -26,7 +26,7 @@ def after_changes(state: StateTables, changes: Iterable[TopicChange]) -> list[Co
         return []
     records: list[ConfigsChanged] = []
     wanted: dict[int, Gaps] = {}
-    taken: dict[str, list[int]] = {}
+    promoted: dict[str, list[int]] = {}
     for change in changes:
         topic = state.stored_topics[change.topic_id]
         row = links.linked(state.configs(ResourceType.TOPIC, topic.name))
@@ -36,16 +36,20 @@ def after_changes(state: StateTables, changes: Iterable[TopicChange]) -> list[Co
             case TopicState.FAILING_OVER, TopicState.PROMOTED:
                 known = links.last_known(state, row.link, topic.topic_id)
                 wanted |= {each.stream_id: _after_failover(state, each, row, known) for each in streams}
+                promoted.setdefault(row.link, []).extend(topic.streams)
             case TopicState.DRAINING, TopicState.PROMOTED:
                 at_source = LINK_SOURCE_GAPS.of(row.link).read(state)
                 with_gaps = [each for each in streams if each.stream_id in at_source]
                 wanted |= {each.stream_id: _inherited(each, at_source[each.stream_id]) for each in with_gaps}
-                taken.setdefault(row.link, []).extend(each.stream_id for each in with_gaps)
+                promoted.setdefault(row.link, []).extend(topic.streams)
             case TopicState.DEMOTING, TopicState.FOLLOWING:
                 wanted |= {each.stream_id: _passed(state, each) for each in streams}
             case _:
                 continue
-    records += (LINK_SOURCE_GAPS.of(name).record(deletes=keys) for name, keys in taken.items() if keys)
+    for name, stream_ids in promoted.items():
+        at_source = LINK_SOURCE_GAPS.of(name).read(state)
+        if used := [each for each in stream_ids if each in at_source]:
+            records.append(LINK_SOURCE_GAPS.of(name).record(deletes=used))
     if changed := {key: gaps for key, gaps in wanted.items() if gaps != offset_gaps.of_stream(state, key)}:
         upserts = {key: gaps for key, gaps in changed.items() if gaps}
         records.append(OFFSET_GAPS.record(upserts, [key for key in changed if key not in upserts]))
@@ -53,9 +57,11 @@ def after_changes(state: StateTables, changes: Iterable[TopicChange]) -> list[Co
 
 
 def _after_failover(state: StateTables, stream: Stream, row: LinkedTopic, known: links.LastKnown) -> Gaps:
-    known_end = max(offset_gaps.known_end(state, stream), known.end(stream.partition))
+    at_source = links.source_gaps(state, row.link, stream.stream_id)
+    known_end = max(stream.committed_end, known.end(stream.partition), *(end for _, end in at_source))
     gap = stream.committed_end, known_end + gap_size(row.since_ms - known.reached_ms)
-    return *_passed(state, stream), gap
+    passed = (each for each in at_source or _passed(state, stream) if each[1] <= stream.committed_end)
+    return *passed, gap
 
 
 def _inherited(stream: Stream, at_source: Gaps) -> Gaps:

@@ -120,6 +120,37 @@ def test_a_link_back_continues_unless_it_has_records_in_the_gap(copied, source):
     run(scenario, Standby)
 
 
+def test_a_second_failover_continues_beyond_the_gap_of_the_first():
+    async def scenario(world):
+        await world.follow()
+        world.log.gaps = ((10, 10**13),)
+        await asyncio.sleep(70)
+        await world.fail_over()
+        [(start, end)] = world.gaps()
+        assert (start, end > 10**13 + GAP_OFFSETS) == (10, True)
+
+    run(scenario, Standby)
+
+
+def test_the_progress_of_a_link_leaves_out_the_sources_gaps():
+    async def scenario(world):
+        async def counts():
+            progress = (await world.status()).link.progress
+            return progress.copied_offsets, progress.lag_offsets
+
+        await world.follow()
+        await world.act("pause", "t")
+        await asyncio.sleep(1)
+        world.skip_at_source(10)
+        await asyncio.sleep(70)
+        assert await counts() == (10, 1)
+        await world.act("resume", "t")
+        await world.caught_up()
+        assert await counts() == (11, 0)
+
+    run(scenario, Standby)
+
+
 def test_a_promotion_takes_over_the_gap_at_the_sources_end():
     async def scenario(world):
         await world.follow()
