@@ -8,7 +8,7 @@ from typing import Final
 from uuid import UUID
 
 from automq_broker.contract.admin import links as api
-from automq_broker.contract.offset_gaps import GAP_OFFSETS
+from automq_broker.contract.offset_gaps import CONSUMER_ADVICE, GAP_OFFSETS
 from automq_broker.contract.terminal import shell_command
 from automq_broker.link.control import definitions, fence, guarantees, health, last_known, readers, source_gaps
 from automq_broker.link.control.context import Context, Linked, all_groups, error_name, listed, problem, source_problem
@@ -331,7 +331,7 @@ async def fail_over(context: Context, monitor: Monitor, request: api.FailoverReq
 def _offsets_warning(context: Context) -> api.LinkProblem:
     if features.has_safe_level(context.metadata.state):
         message = f"makes new records skip at least {GAP_OFFSETS} offsets, so that consumers miss none of them"
-        return problem("", "OffsetsSkipped", message)
+        return problem("", "OffsetsSkipped", f"{message}. {CONSUMER_ADVICE}")
     message = (
         "gives new records the offsets of lost ones, so consumers that store their own offsets can skip them. "
         "`automq cluster finish-upgrade` prevents that, if you run it before the failover"
