@@ -48,8 +48,12 @@ class GroupMover:
         if is_source_gone and topics.are_all_promoted:
             released = [each for each in group_ids if local.moved_ms(each) is not None]
         else:
-            followed = filter(local.is_followed, group_ids if topics.has_failed_over else ())
-            released = [each for each in followed if topics.releases(key.topic for key in local.offsets(each))]
+            released = []
+            slicer = TimeSlicer(priority=Priority.HIGH)
+            for each in list(group_ids) if topics.has_failed_over else ():
+                if local.is_followed(each) and topics.releases(key.topic for key in local.offsets(each)):
+                    released.append(each)
+                await slicer.spend(GROUP_COST)
         if released:
             await local.record_moved(released)
             log.info("groups moved without the source", extra={"link": local.name, "groups": len(released)})
