@@ -139,7 +139,7 @@ def test_replace_prints_what_it_changes_and_warns_about_what_it_removes(monkeypa
     assert [line.partition(". --replace")[0] for line in result.stderr.splitlines()] == [
         "Warning: removed --groups 'g.*'",
         "Warning: removed --acls",
-        "Warning: removed --from 1970-01-01T00:00:00+00:00",
+        "Warning: removed --from 1970-01-01T00:00:00.000Z",
         "Warning: removed --rate 5000",
     ]
 
