@@ -141,7 +141,10 @@ def erasure(large):
     key = uuid4()
     with large.measuring():
         until(lambda: large.call(admin.ERASE, erasure=key).is_finished)
-    assert [each for each in large.call(admin.ERASE, erasure=key).problems if f"broker {_OTHER} " not in each] == []
+    answer = large.call(admin.ERASE, erasure=key)
+    problems = [each for each in answer.problems if f"broker {_OTHER} " not in each]
+    # Earlier cases leave their topics in the trash.
+    assert [each.startswith("the trash keeps") for each in problems] == [True] * bool(answer.trashed_topics)
 
 
 @covers("POST /v1/drain", "GET /v1/moves", "POST /v1/fence", "GET /v1/impact", "POST /v1/accept-wal-loss")
