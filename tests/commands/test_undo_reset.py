@@ -102,8 +102,8 @@ def test_the_printed_command_rewinds_exactly_the_missed_partitions_after_the_und
     found = missed_before_undeletion(cluster, removed_records(cluster, admin, "orders"))
     assert found.notes == []
     assert {each["group"]: [tuple(row.values()) for row in each["partitions"]] for each in found.groups} == {
-        "-jumped; x": [(0, 10, 40, 48, True)],
-        "slow": [(1, 20, 40, 20, False)],
+        "-jumped; x": [(0, 10, 40, 30, 48, True)],
+        "slow": [(1, 20, 40, 20, 20, False)],
     }
     print_missed(found)
     assert "Group slow may have passed up to 20 removed records in 1 partition." in capsys.readouterr().out
