@@ -17,7 +17,8 @@ PAGES = (
     "operate/automq-up.md",
     "operate/repair.md",
     "operate/backup-and-restore.md",
-    "operate/copy-a-cluster.md",
+    "operate/recover.md",
+    "operate/recreate-a-cluster.md",
     "operate/restore-metadata.md",
     "reference/storage.md",
 )

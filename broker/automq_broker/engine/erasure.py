@@ -1,6 +1,9 @@
 """One broker's part of `automq cluster erase`: the steps that the controller asks each broker to run, in order.
 
 `cluster_jobs.erasure` drives the steps and checks the result.
+
+Without the command, three loops keep the erasure deadline: `object_compaction.eraser`, the forced passes of `cleaner`,
+and `wal.eraser`.
 """
 
 import asyncio

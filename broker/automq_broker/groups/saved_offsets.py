@@ -8,6 +8,9 @@ transaction, so that one marker decides both copies. The group's offset requests
 
 Running members still have their positions in the topic that had the name before the restore. They are removed from the
 group before the offsets return, so they cannot overwrite them.
+
+An offset without a topic id, as old clients with an explicit retention write it, is matched to a trashed topic by its
+commit time.
 """
 
 from collections import deque

@@ -5,6 +5,13 @@ live, so none of its objects awaits deletion. Its leaders refuse clients, but st
 partition has no open transaction and is completely uploaded, it is *settled*: closed, and assigned to no broker.
 
 `control.trash` has the rules of the commands.
+
+- `control.topics` moves a deleted topic to the trash. It stays in `stored_topics`, so code that serves clients looks
+  topics up with `topic`, `topic_by_id` or `live_topic`.
+- `engine.partition_closer` uploads its partitions at once, and settles them.
+- A restore puts the topic on hold, and its partitions open at a new leader epoch. Only a restore under another name
+  waits until they are settled.
+- Otherwise `engine.retention.trash_purger` removes the topic at its deadline.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,6 +1,9 @@
 """Takes a broker's pod and exclusive volume from a node whose Lease is stale, and touches nothing else on that node.
 
 Each function first checks that the Lease has not been renewed since the snapshot.
+
+Kubernetes notices a deleted VolumeAttachment only within 60 s, so the volume is instead removed from the Node's
+`status.volumesInUse` while that Node exists. Karpenter and the cloud controller keep it long enough.
 """
 
 import logging

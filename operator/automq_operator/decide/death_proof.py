@@ -1,6 +1,13 @@
 """Decides whether a broker is certainly dead and can no longer write to its WAL, so that failover is safe.
 
 Silence alone is never proof. `failover.silence` handles the WALs that need none.
+
+Special cases:
+
+- If the cloud does not know the instance, that is proof only once the WAL volume is detached.
+- If another machine reuses the node's name, both machines must have stopped.
+- If `out-of-service` is set while the machine runs, the WAL is read only after the volume is detached.
+- A detached volume is proof once heartbeats are missing, and the broker's next pod is unschedulable or has waited.
 """
 
 from automq_operator.world import PROOFS_ABOUT_HOSTS, Adopter, Host, Instance, InstanceState, Proof, Status, World

@@ -1,4 +1,4 @@
-"""Apicurio Registry with the ACLs and settings of docs/deploy/external-schema-registry.md."""
+"""Apicurio Registry with the ACLs and settings of examples/schema-registry/README.md."""
 
 import json
 import time
@@ -21,7 +21,7 @@ from fakes.security.secured import secured
 
 pytestmark = [pytest.mark.clients, pytest.mark.thorough, pytest.mark.skip_in_ci]
 
-PAGE = "docs/deploy/external-schema-registry.md"
+PAGE = "examples/schema-registry/README.md"
 
 
 @pytest.mark.timeout(600)  # the first run downloads the registry

@@ -66,7 +66,13 @@ def command(
 
     With --group, each partition resumes where the last run ended. The last second of records is printed again only
     after kill -9 or a second Ctrl-C. --timeout then starts when the group has assigned its partitions. The command
-    waits for that assignment for the same time, but at least 10 s.
+    waits for that assignment for the same time, but at least 10 s. It commits what it has written, and a pipe buffers
+    64 KiB, so use --max-messages instead of head. If the output stalls for max.poll.interval.ms, or the last commit
+    fails, the command exits with an error, and the next run repeats lines.
+
+    It reads committed records and waits for open transactions, unless --command-config sets isolation.level. If its
+    next records were deleted, it continues at the oldest, unless that file sets auto.offset.reset. Only a group reads
+    new partitions. If the topic is recreated, the command reports that, and may have printed records of both topics.
 
     Exit codes: 0 success, 1 failure, or --timeout expired before --max-messages or --until-end was reached.
     """

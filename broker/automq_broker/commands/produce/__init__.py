@@ -71,7 +71,16 @@ def command(
     """Send each input line to a topic as a record.
 
     Records are sent in order, without a line's LF or CRLF or the input's byte order mark. A summary with the rate is
-    printed on standard error, and so is a notice if the broker creates the topic.
+    printed on standard error, and so is a notice if the broker creates the topic. Ctrl-C waits for the records in
+    flight. After a second one they count as failed, but may be in the topic.
+
+    To copy a topic, create the target, and pipe `automq consume --from-beginning --until-end --format json` into
+    --format json. The copy has the same keys, values, headers, timestamps and partitions, but new offsets.
+
+    A JSON line needs only `value`, which is null for a tombstone. `headers` is a list of objects with `name` and
+    `value`. Bytes that are not UTF-8 go in `key_base64` and `value_base64`. The command stops at the first bad line,
+    which includes one with the timestamp 0 or with a header name that is not UTF-8. A header name is cut at a NUL byte.
+    If the broker refuses a record, later lines may still be stored.
 
     Exit codes: 0 all records were acknowledged, 1 at least one was not (the summary says how many were).
     """

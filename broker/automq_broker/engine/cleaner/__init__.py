@@ -11,4 +11,11 @@
    before the records that it cancels. An emptied batch keeps its header, so offset ranges have no gaps.
 
 Internal topics have a second `Cleaner` with a fixed policy, which `internal_topics` schedules.
+
+Limits:
+
+- A pass reads the dirty range twice, and the rest once.
+- A batch that cannot be parsed or is too large to decompress stays whole, and so do all tombstones after it.
+- Fetch up to version 10 gets only the last of several empty batches, because kafka-go cannot skip more.
+- At `transaction.version` 0 the cleaner's position is not stored, so each restart or move costs a full pass.
 """

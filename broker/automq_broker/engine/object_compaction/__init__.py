@@ -18,4 +18,7 @@ Unreadable inputs go into `quarantine`. `compacted_topics` looks up the topic co
 
 If the bucket keeps rejecting a plan's output, plans that free more space than they write run first, and
 then the plan continues. It is dropped in their favour only if its inputs free more space than it has already stored.
+
+Objects that mostly expire within three hours are not merged, unless the broker has very many ranges or the cluster very
+many objects. A plan that is interrupted leaves orphans.
 """

@@ -1,6 +1,9 @@
 """Decides whether a rolling restart must wait for a maintenance window, and when the next window opens.
 
 It also tells which revision is waiting.
+
+While a change waits, a broker that loses its pod gets the revision of its zone's last completed rollout. It gets the
+change early only if it fails on that revision, or cannot be scheduled with it.
 """
 
 from collections.abc import Iterator
