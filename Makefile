@@ -20,7 +20,7 @@ BUILDER ?= $(firstword $(foreach p,docker podman buildah,$(shell $(p) info >/dev
 TAG     := $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 IMAGES   = BUILDER='$(BUILDER)' REGISTRY='$(REGISTRY)' PLATFORMS='$(PLATFORMS)' TAG='$(TAG)' tools/images.sh
 
-.PHONY: help setup lock system-packages run compile test test-ci test-all quick collect lowest differential kafka-tests sim chaos chaos-link chaos-tables soak lint fmt bench bench-cluster bench-scale bench-operator bench-tables e2e e2e-smoke docs docs-site check-version images check-images push push-charts kind clean
+.PHONY: help setup lock system-packages run compile test test-ci test-rotation test-all quick collect lowest differential kafka-tests sim chaos chaos-link chaos-tables soak lint fmt bench bench-cluster bench-scale bench-operator bench-tables e2e e2e-smoke docs docs-site check-version images check-images push push-charts kind clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -58,8 +58,11 @@ compile: $(VENV)/.compile ## compile the broker's hot modules as in its image, w
 test: $(STAMP) ## run the unit, process and client tests, and print the time per suite (ARGS="clients" runs one suite)
 	@$(BIN)/python tools/run_tests.py --part test $(ARGS)
 
-test-ci: $(STAMP) compile ## run the fixed selection of long tests that CI adds to `make test`, partly on the compiled modules
+test-ci: $(STAMP) compile ## run the long tests that CI always adds to `make test`, partly on the compiled modules
 	@$(BIN)/python tools/run_tests.py --part ci --compiled $(ARGS)
+
+test-rotation: $(STAMP) compile ## run the further long tests, of which CI runs as many as its time allows
+	@$(BIN)/python tools/run_tests.py --part rotation --compiled $(ARGS)
 
 test-all: $(STAMP) ## run all tests, including more seeds, mutants, kill loops, chaos and the comparison with Kafka
 	@$(BIN)/python tools/run_tests.py $(ARGS)

@@ -1,4 +1,4 @@
-"""Settings for all tests: Hypothesis profiles, the `sampled` marker, CPU time per test, and forked commands.
+"""Settings for all tests: Hypothesis profiles, the parts of the tests, CPU time per test, and forked commands.
 
 Property tests draw the same examples in every run, so only a change of the code can make one fail. TEST_EXPLORE=1 draws
 new examples instead.
@@ -13,9 +13,11 @@ import logging
 import math
 import os
 import time
+import tomllib
 import zlib
 from collections import defaultdict
 from collections.abc import Generator, Iterator
+from pathlib import Path
 
 import pytest
 from fakes.processes.forked import forking
@@ -37,6 +39,10 @@ os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 # They are removed, so that a pytest which a test starts runs all of its tests.
 _START_UNTIL = float(os.environ.pop("TEST_START_UNTIL", math.inf))
 _COMMIT = os.environ.pop("TEST_COMMIT", "")
+
+_SUITES = tomllib.loads(Path(__file__).with_name("budget.toml").read_text())["suite"].values()
+_MOVED = tuple(each for suite in _SUITES for each in suite.get("moved", ()))
+_FIXED = tuple(each for suite in _SUITES for each in suite.get("fixed", ()))
 
 _CPU_BEFORE = pytest.StashKey[float]()
 
@@ -63,7 +69,28 @@ def pytest_collection() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Divide the cases of each `sampled(n, ci=m)` test, before pytest selects by markers.
+    """Give each test the markers of its part, before pytest selects by them."""
+    _divide_sampled(items)
+    _mark_fixed_set(items)
+    if _COMMIT and items:
+        chosen = items[int(_COMMIT, 16) % len(items)].path
+        first = next(index for index, item in enumerate(items) if item.path == chosen)
+        items[:] = items[first:] + items[:first]
+
+
+def _mark_fixed_set(items: list[pytest.Item]) -> None:
+    """Mark the short tests that budget.toml lists as `moved`, and the long ones that it lists as `fixed`."""
+    for item in items:
+        if item.get_closest_marker("skip_in_ci"):
+            continue
+        listed = _FIXED if item.get_closest_marker("thorough") else _MOVED
+        if item.nodeid.startswith(listed):
+            item.add_marker(pytest.mark.thorough)
+            item.add_marker(pytest.mark.fixed)
+
+
+def _divide_sampled(items: list[pytest.Item]) -> None:
+    """Divide the cases of each `sampled(n, ci=m)` test.
 
     `make test` runs n cases, CI runs m more (by default none), and `make test-all` all. A checksum of
     the case's id decides, so the selection is the same for every commit and does not follow the parameters' order.
@@ -78,10 +105,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.thorough)
         for item in others[in_ci:]:
             item.add_marker(pytest.mark.skip_in_ci)
-    if _COMMIT and items:
-        chosen = items[int(_COMMIT, 16) % len(items)].path
-        first = next(index for index, item in enumerate(items) if item.path == chosen)
-        items[:] = items[first:] + items[:first]
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,11 +1,11 @@
 """Run the test suites of tests/budget.toml in parallel and compare their duration with the budget.
 
-    python tools/run_tests.py [--part quick|test|ci|all] [--compiled] [--cores N] [--costs N]
+    python tools/run_tests.py [--part quick|test|ci|rotation|all] [--compiled] [--cores N] [--costs N]
         [--start-until UNIX_TIME --commit HASH] [SUITE ...] [-- PYTEST ARGUMENTS]
 
 There are two tiers: `test` leaves out the tests marked thorough, and `all` runs every test. `quick` is a part of `test`.
-`ci` is the part of `all` that CI adds to `test`. The run ends by naming what it skipped, and writes each test's CPU time
-to build/test-costs.
+CI always adds `ci` to `test`, and then runs `rotation` while it has time. The run ends by naming what it skipped. It writes
+each test's CPU time to build/test-costs, and its JUnit reports to build/test-reports.
 
 Each suite is a separate pytest process, so its servers, ports and memory end with it. A suite starts as soon as the cores
 that it needs are free, and its output is printed in one piece when it ends. Suites that `fill` run at a lower priority, at most
@@ -17,8 +17,8 @@ always fails the run.
 A busy machine can break deadlines on a real clock. If up to three tests of a suite with `deadlines` fail, they run once more,
 alone, after all suites have ended. Those that then pass are listed as flaky. No other suite gets a second run.
 
-With `--start-until`, the suites marked `always` run first and whole. The other tests start only until that time. The commit
-chooses the order of their suites and each suite's first file, so a slow machine runs other tests for each commit.
+With `--start-until`, tests start only until that time. The commit chooses the order of the suites and each suite's first
+file, so a slow machine runs other tests for each commit.
 """
 
 import argparse
@@ -45,11 +45,14 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 BUDGET = ROOT / "tests" / "budget.toml"
 COSTS = ROOT / "build" / "test-costs"
+REPORTS = ROOT / "build" / "test-reports"
+PYTHON = f"python{sys.version_info.major}.{sys.version_info.minor}"
 MOST_RUN_AGAIN = 3
 PARTS = {
     "quick": "not slow and not clients and not thorough",
     "test": "not thorough",
-    "ci": "thorough and not skip_in_ci",
+    "ci": "fixed",
+    "rotation": "thorough and not fixed and not skip_in_ci",
     "all": "",
 }
 """The pytest marker expression of each part."""
@@ -75,10 +78,11 @@ class Suite:
     name: str
     paths: tuple[str, ...]
     without: tuple[str, ...]
+    in_ci: tuple[str, ...]
+    """The folders, files and tests that the budget lists as `fixed` or `moved`."""
     minutes: float
     cores: float
     is_quick: bool
-    always_runs: bool
     has_deadlines: bool
     fills: bool
     forks: bool
@@ -95,7 +99,11 @@ class Suite:
         """Pytest's arguments for this part of the suite; empty if the suite has none of it."""
         if part == "quick" and not self.is_quick:
             return []
-        if part == "ci":  # avoids collecting whole suites for a few tests
+        # COST: the lists of files avoid collecting whole suites for a few tests.
+        if part == "ci":
+            listed = {file for each in self.in_ci for file in _test_files(ROOT / each.partition("::")[0])}
+            paths = [str(file.relative_to(ROOT)) for file in self.files() if file in listed]
+        elif part == "rotation":
             paths = [str(file.relative_to(ROOT)) for file in self.files() if _HAS_THOROUGH.search(file.read_text())]
         else:
             paths = [*self.paths, *(f"--ignore={path}" for path in self.without)] if self.files() else []
@@ -170,7 +178,7 @@ class Result:
 
 
 class Runner:
-    """Runs suites as pytest processes that share `cores`. `scratch` holds their output, reports and lists of failures."""
+    """Runs suites as pytest processes that share `cores`. `scratch` holds their output and lists of failures."""
 
     def __init__(
         self, *, part: str, cores: float, extra: Sequence[str], scratch: Path, start_until: float, commit: str
@@ -182,16 +190,18 @@ class Runner:
         self._start_until = start_until
         self._commit = commit
         self._start = time.monotonic()
+        self._reports = REPORTS / f"{part}-{PYTHON}"
 
     async def run(self, suites: Sequence[Suite]) -> list[Result]:
         """Run the suites that can start in time, then rerun the few failures of those with deadlines, one at a time."""
+        shutil.rmtree(self._reports, ignore_errors=True)
         waiting = sorted(suites, key=self._rank)
         running: dict[asyncio.Task[Report], Suite] = {}
         reports: dict[str, Report] = {}
         is_alone = len(suites) == 1
         while waiting or running:
             for suite in tuple(waiting):
-                if time.time() > self._start_until and not suite.always_runs:
+                if time.time() > self._start_until:
                     waiting.remove(suite)
                 elif not running or self._fit_together(suite, *running.values()):
                     waiting.remove(suite)
@@ -218,7 +228,7 @@ class Runner:
         """Return the sort key: mostly idle suites first, so that others use their idle time, then the longest in this part."""
         if self._commit:
             turn = zlib.crc32(f"{suite.name} {self._commit}".encode())
-            return not suite.always_runs, False, turn
+            return False, False, turn
         return suite.cores >= 1, self._part == "test" and not suite.is_quick, -suite.minutes
 
     async def _judged(self, result: Result) -> Result:
@@ -232,7 +242,7 @@ class Runner:
         """Run pytest once. Its output is printed live, or in one piece when it ends."""
         directory = self._scratch / suite.name
         directory.mkdir(exist_ok=True)
-        report = directory / f"report{len(more)}.xml"
+        report = self._reports / f"{suite.name}.{len(more)}.xml"
         command = [*_die_with_parent(), *(["nice", "-n", str(niceness)] if niceness else [])]
         command += [sys.executable, "-m", "pytest", f"--override-ini=cache_dir={directory}/cache"]
         command += [*suite.selection(self._part), f"--junitxml={report}", *more, *self._extra]
@@ -240,7 +250,7 @@ class Runner:
         # COST: many container images set this variable, and hundreds of brokers and commands would each compile all
         # source.
         environment.pop("PYTHONDONTWRITEBYTECODE", None)
-        if self._commit and not suite.always_runs and not more:  # a failure must not become a skip in its rerun
+        if self._commit and not more:  # a failure must not become a skip in its rerun
             environment |= {"TEST_START_UNTIL": str(self._start_until), "TEST_COMMIT": self._commit}
         if not suite.forks:
             environment.setdefault("TEST_FORK", "0")
@@ -332,10 +342,10 @@ def load_suites(*, is_compiled: bool = False) -> tuple[list[Suite], dict[str, fl
             name=name,
             paths=tuple(entry["paths"]),
             without=tuple(entry.get("without", ())),
+            in_ci=(*entry.get("fixed", ()), *entry.get("moved", ())),
             minutes=float(entry["minutes"]),
             cores=float(entry["cores"]),
             is_quick=bool(entry.get("quick", False)),
-            always_runs=bool(entry.get("always", False)),
             has_deadlines=bool(entry.get("deadlines", False)),
             fills=bool(entry.get("fills", False)),
             forks=bool(entry.get("forks", True)),
@@ -391,8 +401,13 @@ def print_skipped(results: Sequence[Result], not_run: Sequence[Suite], part: str
 def write_costs(costs: Counter[str], part: str) -> None:
     """Write the CPU seconds of each test function, the most expensive first."""
     COSTS.mkdir(parents=True, exist_ok=True)
-    path = COSTS / f"{part}-python{sys.version_info.major}.{sys.version_info.minor}.tsv"
+    path = COSTS / f"{part}-{PYTHON}.tsv"
     path.write_text("".join(f"{cost_ms / 1000:.2f}\t{name}\n" for name, cost_ms in costs.most_common()))
+
+
+def usable_cores() -> int:
+    """Return the number of cores on which this process may run."""
+    return len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
 
 
 def main() -> int:
@@ -405,8 +420,8 @@ def main() -> int:
     parser.add_argument(
         "--cores",
         type=float,
-        default=min(2, os.cpu_count() or 1),
-        help="number of cores to keep busy (default: at most 2)",
+        default=usable_cores(),
+        help="number of cores to keep busy (default: all)",
     )
     parser.add_argument(
         "--compiled", action="store_true", help="run the suites marked `compiled` on the result of `make compile`"

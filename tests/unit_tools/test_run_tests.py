@@ -14,6 +14,7 @@ BUDGET = """
 [minutes]
 test = 5
 ci = 5
+rotation = 5
 all = 5
 [suite.right]
 paths = ["tests/right"]
@@ -68,14 +69,14 @@ def project(tmp_path: Path) -> Path:
         (tmp_path / "tests" / name).mkdir(parents=True)
         (tmp_path / "tests" / name / f"test_{name}.py").write_text(source)
     (tmp_path / "tests" / "budget.toml").write_text(BUDGET)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = thorough: x\naddopts = -q\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n thorough\n fixed\naddopts = -q\n")
     return tmp_path
 
 
-def run(project: Path, *arguments: str) -> tuple[int, list[str]]:
+def run(project: Path, *arguments: str, tool: str = "run_tests.py") -> tuple[int, list[str]]:
     """Run the tool, and return its exit code and output lines."""
     environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    command = [sys.executable, project / "tools" / "run_tests.py", *arguments]
+    command = [sys.executable, project / "tools" / tool, *arguments]
     ended = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=200, check=False)
     return ended.returncode, ended.stdout.splitlines()
 
@@ -96,11 +97,31 @@ def test_failures_of_suites_with_deadlines_get_a_second_run_and_no_others(projec
     assert table["crashing"] == ["0", "0", "0", "FAILED", "(exit", "code", "3)"]
 
 
-def test_ci_adds_what_the_short_run_leaves_out(project: Path) -> None:
-    code, lines = run(project, "--part", "ci")
-    assert code == 0
-    assert any(line.startswith("1 passed, 1 deselected") for line in lines)
-    assert [line.split()[0] for line in lines[-4:-2]] == ["right", "all"]
+def test_every_test_is_in_one_part_and_the_count_says_what_did_not_run(project: Path) -> None:
+    short = "import pytest\ndef test_short(): pass\ndef test_moved(): pass\n"
+    long = "".join(f"@pytest.mark.thorough\ndef test_{name}(): pass\n" for name in ("fixed", "rotating", "late"))
+    with_our_settings(project, short + long)
+    lists = "".join(f'\n{each} = ["tests/right/test_right.py::test_{each}"]' for each in ("fixed", "moved"))
+    (project / "tests" / "budget.toml").write_text(BUDGET.replace('["tests/right"]', '["tests/right"]' + lists))
+    for part in ("test", "ci"):
+        assert run(project, "--part", part, "right")[0] == 0
+    assert run(project, "--part", "rotation", "right", "--", "-k", "not late")[0] == 0
+
+    shutil.copy(ROOT / "tools" / "count_tests.py", project / "tools")
+    code, lines = run(project, tool="count_tests.py")
+    assert [line.split()[-3:] for line in lines[1:4]] == [["1", "0", "4"], ["2", "0", "0"], ["1", "0", "1"]]
+    assert (code, lines[-2]) == (1, "The fixed set is incomplete. It lacks: end to end")
+    assert lines[-1] == "4 passed, 0 failed, 5 skipped"
+
+
+def test_every_entry_of_the_fixed_set_names_tests() -> None:
+    for suite in tomllib.loads((ROOT / "tests" / "budget.toml").read_text())["suite"].values():
+        for entry in (*suite.get("fixed", ()), *suite.get("moved", ())):
+            path, _, function = entry.partition("::")
+            assert entry.startswith(tuple(suite["paths"])), entry
+            assert not entry.startswith(tuple(suite.get("without", ()))), entry
+            assert (ROOT / path).exists(), entry
+            assert not function or f"def {function}" in (ROOT / path).read_text(), entry
 
 
 def test_a_suite_that_fills_shares_the_core_of_one_that_waits_at_a_lower_priority(project: Path) -> None:
@@ -147,7 +168,7 @@ def with_our_settings(project: Path, source: str) -> None:
     """Give the project this repository's conftest.py, and one test file."""
     shutil.copy(ROOT / "tests" / "conftest.py", project / "tests")
     options = f"addopts = -q\npythonpath = {ROOT / 'tests'}\ntestpaths = tests/right\n"
-    (project / "pytest.ini").write_text(f"[pytest]\nmarkers =\n thorough\n skip_in_ci\n sampled\n{options}")
+    (project / "pytest.ini").write_text(f"[pytest]\nmarkers =\n thorough\n skip_in_ci\n sampled\n fixed\n{options}")
     (project / "tests" / "right" / "test_right.py").write_text(source)
 
 
@@ -160,7 +181,7 @@ def test_the_parts_divide_the_cases_of_a_sampled_test_and_report_its_cpu_time(pr
     run(project, "--part", "all", "right")
     assert sorted(ran.read_text()) == list("abcde")
     ran.unlink()
-    run(project, "--part", "ci", "right")
+    run(project, "--part", "rotation", "right")
     assert len(ran.read_text()) == 1
     assert ran.read_text() not in sample
     (seconds,) = [line.split()[0] for line in lines if line.endswith(" s  tests.right.test_right::test_a")]
@@ -169,13 +190,9 @@ def test_the_parts_divide_the_cases_of_a_sampled_test_and_report_its_cpu_time(pr
     assert costs.read_text() == f"{seconds}\ttests.right.test_right::test_a\n"
 
 
-def test_when_the_time_is_over_only_the_suites_marked_always_run(project: Path) -> None:
-    budget = BUDGET.replace('["tests/wrong"]', '["tests/wrong"]\nalways = true')
-    (project / "tests" / "budget.toml").write_text(budget)
+def test_when_the_time_is_over_no_suite_starts(project: Path) -> None:
     code, lines = run(project, "--start-until", "1", "--commit", "a")
-    assert code == 1
-    assert "FAILED wrong: tests.wrong.test_wrong::test_b" in lines
-    assert lines[-1] == "No time was left for the suites right, busy, crashing."
+    assert (code, lines[-1]) == (0, "No time was left for the suites right, busy, wrong, crashing.")
 
 
 def test_the_commit_chooses_the_first_file_and_no_test_starts_too_late(project: Path) -> None:
