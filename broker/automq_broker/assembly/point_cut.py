@@ -7,7 +7,7 @@ from automq_broker.cluster_jobs.broadcast import Send, to_any_broker
 from automq_broker.cluster_jobs.point_cut import ClusterCut
 from automq_broker.coordinators.transactions import TransactionCoordinators
 from automq_broker.engine.engine import Engine
-from automq_broker.engine.point_hold import PointHold, Step
+from automq_broker.engine.point_hold import CutStep, PointHold
 from automq_broker.handlers.controller_rpc import CUT_STEP
 from automq_broker.kernel.errors import Refused
 from automq_broker.wire.apis.k20014_cut_step import CutStepRequest, CutStepResponse, HeldStream
@@ -35,10 +35,10 @@ class CutService:
         """Run a step of a cut on this broker."""
         if request.broker_epoch != self._engine.broker_epoch:
             return CutStepResponse(problem="it restarted or was replaced")
-        if request.step not in set(Step):
+        if request.step not in set(CutStep):
             return CutStepResponse(problem="its release is older than the controller's")
         try:
-            held = await self._hold.run_step(request.cut_id, Step(request.step))
+            held = await self._hold.run_step(request.cut_id, CutStep(request.step))
         except Refused as refusal:
             return CutStepResponse(problem=str(refusal))
         return CutStepResponse(

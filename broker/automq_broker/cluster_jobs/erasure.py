@@ -23,7 +23,7 @@ from automq_broker.contract import admin, tables
 from automq_broker.contract.admin.erasure import EraseRequest, Erasure
 from automq_broker.contract.durability import WalKind
 from automq_broker.contract.restore import RELEASE_COMMAND, Hold
-from automq_broker.engine.erasure import Step, TopicSelection
+from automq_broker.engine.erasure import ErasureStep, TopicSelection
 from automq_broker.engine.point_contents import DeletedRecords
 from automq_broker.engine.retention.object_gc import ObjectGarbageCollector
 from automq_broker.engine.retention.point_gc import PointCollector
@@ -168,8 +168,8 @@ class ClusterErasure:
         run.problems += _kept_on_purpose(run, is_cluster_held=is_cluster_held)
         run.step = "rewriting objects"
         # An object that its own broker could not rewrite gets another try in the check, which reports it.
-        await self._on_all(run, brokers, Step.REWRITE)
-        run.problems += await self._on_all(run, [self._node_id], Step.REWRITE_ALL)
+        await self._on_all(run, brokers, ErasureStep.REWRITE)
+        run.problems += await self._on_all(run, [self._node_id], ErasureStep.REWRITE_ALL)
         run.step = "deleting objects and listing the bucket"
         await self._point_collector.collect()
         # ORDER: these are read before the brokers catch up and give up their id blocks.
@@ -182,7 +182,7 @@ class ClusterErasure:
             if deleted:
                 run.points += (point.number,)
                 run.problems.append(_delay_by(point, deleted))
-        problems = await self._on_all(run, brokers, Step.RELEASE)
+        problems = await self._on_all(run, brokers, ErasureStep.RELEASE)
         run.problems += problems
         running = {
             each.node_id for each in self._metadata.state.nodes.values() if each.status is not NodeStatus.STOPPED
@@ -232,7 +232,7 @@ class ClusterErasure:
         unsure: Collection[StreamId] | None = None
         for _ in range(_CLEANING_ROUNDS_MAX):
             before = await run_sliced(_leader_epochs(self._metadata.state, unsure))
-            problems = await self._on_all(run, brokers, Step.CLEAN)
+            problems = await self._on_all(run, brokers, ErasureStep.CLEAN)
             after = await run_sliced(_leader_epochs(self._metadata.state, before))
             unsure = {key for key, epoch in after.items() if epoch is None or epoch != before[key]}
             if run.problems or not unsure:
@@ -242,7 +242,7 @@ class ClusterErasure:
         run.problems += problems
         run.problems.append(f"{len(unsure or ())} partitions are moving or have no leader; see `automq cluster moves`")
 
-    async def _on_all(self, run: _Run, brokers: list[NodeId], step: Step) -> list[str]:
+    async def _on_all(self, run: _Run, brokers: list[NodeId], step: ErasureStep) -> list[str]:
         """Run a step on these brokers, and return their problems. One that does not answer is removed from the list."""
         if not self._metadata.is_active_controller:
             raise NotMine("the controller changed")

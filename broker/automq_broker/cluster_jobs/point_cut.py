@@ -1,7 +1,7 @@
 """Brings the bucket into a consistent state for a moment, so that a metadata snapshot of it is a restore point.
 
 Brokers upload at different times. An ordinary snapshot can therefore have part of a transaction, or an offset commit
-without the output that preceded it. The cut runs each `engine.point_hold.Step` on all brokers before it starts the next:
+without the output that preceded it. The cut runs each `engine.point_hold.CutStep` on all brokers before it starts the next:
 
 1. Brokers hold new transaction commits, and complete the earlier ones. A transaction is then either committed in all its
    partitions or in none. Aborts continue, because a restore aborts every open transaction anyway.
@@ -24,7 +24,7 @@ from typing import Final, TypeVar
 
 from automq_broker.cluster_jobs.broadcast import Send
 from automq_broker.concurrency.gather import gather_or_cancel
-from automq_broker.engine.point_hold import FLUSH_S, HOLD_S_MAX, Step
+from automq_broker.engine.point_hold import FLUSH_S, HOLD_S_MAX, CutStep
 from automq_broker.kernel.errors import Refused
 from automq_broker.kernel.ids import BrokerEpoch, NodeId
 from automq_broker.metadata.commands import CATCH_UP
@@ -73,7 +73,7 @@ class ClusterCut:
             cut_id = self._rng.getrandbits(63)
             await self._flush(brokers, cut_id)
             try:
-                for step in (Step.HOLD, Step.CUT_OFFSETS, Step.CUT_SHARES, Step.UPLOAD):
+                for step in (CutStep.HOLD, CutStep.CUT_OFFSETS, CutStep.CUT_SHARES, CutStep.UPLOAD):
                     await self._on_all(brokers, cut_id, step)
                 result = await pin()
             except BaseException as error:
@@ -88,11 +88,11 @@ class ClusterCut:
     async def _flush(self, brokers: Mapping[NodeId, BrokerEpoch], cut_id: int) -> None:
         for _ in range(_FLUSHES_MAX):
             began = self._clock.monotonic()
-            await self._on_all(brokers, cut_id, Step.FLUSH)
+            await self._on_all(brokers, cut_id, CutStep.FLUSH)
             if self._clock.monotonic() - began < _QUICK_FLUSH_S:
                 return
 
-    async def _on_all(self, brokers: Mapping[NodeId, BrokerEpoch], cut_id: int, step: Step) -> None:
+    async def _on_all(self, brokers: Mapping[NodeId, BrokerEpoch], cut_id: int, step: CutStep) -> None:
         """Run a step on all brokers, and raise the first failure at once."""
 
         async def on_one(node_id: NodeId) -> None:
@@ -103,7 +103,7 @@ class ClusterCut:
     async def _release(self, brokers: Mapping[NodeId, BrokerEpoch], cut_id: int) -> dict[int, int]:
         """Release every broker, also if one fails. Return the leader epochs of the internal streams that were held."""
         calls = (
-            self._call(node_id, CutStepRequest(cut_id=cut_id, broker_epoch=epoch, step=Step.RELEASE))
+            self._call(node_id, CutStepRequest(cut_id=cut_id, broker_epoch=epoch, step=CutStep.RELEASE))
             for node_id, epoch in brokers.items()
         )
         held: dict[int, int] = {}
@@ -114,12 +114,12 @@ class ClusterCut:
         return held
 
     async def _call(self, node_id: NodeId, request: CutStepRequest) -> CutStepResponse:
-        limit_s = (FLUSH_S if request.step == Step.FLUSH else HOLD_S_MAX) + _CALL_MARGIN_S
+        limit_s = (FLUSH_S if request.step == CutStep.FLUSH else HOLD_S_MAX) + _CALL_MARGIN_S
         try:
             async with asyncio.timeout(limit_s):
                 response = await self._send(node_id, request)
         except TimeoutError:
-            step = Step(request.step).name
+            step = CutStep(request.step).name
             raise CutFailed(f"broker {node_id} did not finish step {step} within {limit_s:g} s") from None
         except (PeerUnavailable, PeerDenied) as error:
             raise CutFailed(f"broker {node_id} did not answer: {error}") from error

@@ -36,7 +36,7 @@ _PROBLEMS_MAX = 10
 _MATCH_COST = 5
 
 
-class Step(IntEnum):
+class ErasureStep(IntEnum):
     """A step of an erasure. The values are sent between brokers, and a broker refuses one that it does not know.
 
     SAFETY: 1 stays unused. For it, a broker of release 0.5.0 deletes what can be undone, in every topic.
@@ -112,7 +112,7 @@ class BrokerEraser:
 
     async def poll(self, job: EraseStepRequest) -> EraseStepResponse:
         """Request a step, and wait some seconds for its end. The same job runs only once."""
-        if job.step not in set(Step):
+        if job.step not in set(ErasureStep):
             problem = "its release differs from the controller's; repeat the erasure after the upgrade"
             return EraseStepResponse(is_finished=True, problems=[problem])
         self._wanted = job
@@ -133,7 +133,7 @@ class BrokerEraser:
             assert self._wanted is not None
             job = self._wanted
             try:
-                problems = await self._run_step(Step(job.step), TopicSelection(job.topics, job.excluded_topics))
+                problems = await self._run_step(ErasureStep(job.step), TopicSelection(job.topics, job.excluded_topics))
             except (Retry, NotMine, Refused) as error:
                 problems = [str(error)]
             if len(problems) > _PROBLEMS_MAX:
@@ -142,17 +142,17 @@ class BrokerEraser:
                 self._finished, self._problems = job, problems
                 self._changed.notify_all()
 
-    async def _run_step(self, step: Step, selection: TopicSelection) -> list[str]:
+    async def _run_step(self, step: ErasureStep, selection: TopicSelection) -> list[str]:
         await self._metadata.submit(CATCH_UP)
         match step:
-            case Step.CLEAN:
+            case ErasureStep.CLEAN:
                 return await self._clean(selection)
-            case Step.REWRITE:
+            case ErasureStep.REWRITE:
                 return _described(await self._objects.erase_now())
-            case Step.REWRITE_ALL:
+            case ErasureStep.REWRITE_ALL:
                 left = await self._objects.erase_now(of_all_brokers=True)
                 return _described(left) + await self._partly_deleted(selection)
-            case Step.RELEASE:
+            case ErasureStep.RELEASE:
                 self._ids.give_up()
                 return []
 

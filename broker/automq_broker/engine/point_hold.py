@@ -41,7 +41,7 @@ _EXPIRY_CHECK_S: Final = 0.1
 _ENDED_IDS_MAX: Final = 100
 
 
-class Step(IntEnum):
+class CutStep(IntEnum):
     """A step of a cut, in order. The values are sent between brokers."""
 
     FLUSH = 1
@@ -108,20 +108,20 @@ class PointHold:
         self._ended_ids: deque[int] = deque(maxlen=_ENDED_IDS_MAX)
         """SAFETY: a late request must not start a hold again, which would then pass for uninterrupted."""
 
-    async def run_step(self, cut_id: int, step: Step) -> list[Partition]:
+    async def run_step(self, cut_id: int, step: CutStep) -> list[Partition]:
         """Run a step. RELEASE returns the internal partitions that were held throughout. Raises Refused with a reason."""
         match step:
-            case Step.FLUSH:
+            case CutStep.FLUSH:
                 await self._flush()
-            case Step.HOLD:
+            case CutStep.HOLD:
                 await self._begin(cut_id)
-            case Step.CUT_OFFSETS:
+            case CutStep.CUT_OFFSETS:
                 self._limit_uploads(self._intact(cut_id), OFFSETS_TOPIC)
-            case Step.CUT_SHARES:
+            case CutStep.CUT_SHARES:
                 self._limit_uploads(self._intact(cut_id), SHARE_STATE_TOPIC)
-            case Step.UPLOAD:
+            case CutStep.UPLOAD:
                 await self._upload(lambda: self._intact(cut_id))
-            case Step.RELEASE:
+            case CutStep.RELEASE:
                 try:
                     return self._intact(cut_id).partitions
                 finally:

@@ -4,7 +4,7 @@ A partition has two start offsets. The *stored* start is `Stream.start_offset`, 
 *visible* start is what clients see. The records between the two stay live, so garbage collection, object compaction,
 transaction indexes, producer state and backups treat them like any others.
 
-1. DeleteRecords, and retention after its limits were tightened (`former_configs`), add a `Step` (HideRecords).
+1. DeleteRecords, and retention after its limits were tightened (`former_configs`), add a `HidingStep` (HideRecords).
 2. At a step's deadline, the leader moves the stored start to it (ExpireHidden). The controller cannot, because the
    partition's producers may have to be archived first.
 3. UndeleteRecords drops steps instead, and the leaders lower their start without reopening the partitions. A link follows its
@@ -24,7 +24,7 @@ from automq_broker.kernel.ids import Offset
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata.commands import AdvanceStart, Command
 from automq_broker.metadata.keyspace import Keyspace
-from automq_broker.metadata.keyspaces import HIDDEN_RECORDS, Step
+from automq_broker.metadata.keyspaces import HIDDEN_RECORDS, HidingStep
 from automq_broker.metadata.records import ConfigsChanged
 from automq_broker.metadata.rows import UNDELETIONS_CONFIG, TopicRow
 from automq_broker.metadata.state_tables import StateTables
@@ -79,13 +79,13 @@ class PurgeHidden(Command[None]):
     now_ms: int
 
 
-def keyspace_of(topic: Topic) -> Keyspace[int, tuple[Step, ...]]:
+def keyspace_of(topic: Topic) -> Keyspace[int, tuple[HidingStep, ...]]:
     """Return a topic's steps by stream id. The owner is its first stream, because a restore may change its name and id."""
     return _keyspace(topic.streams[0])
 
 
 @lru_cache(maxsize=1024)  # COST: each partition that opens reads it
-def _keyspace(first_stream_id: int) -> Keyspace[int, tuple[Step, ...]]:
+def _keyspace(first_stream_id: int) -> Keyspace[int, tuple[HidingStep, ...]]:
     return HIDDEN_RECORDS.of(str(first_stream_id))
 
 
@@ -94,7 +94,7 @@ def has_any(state: StateTables, topic: TopicRow) -> bool:
     return _keyspace(topic.partitions[0].stream_id).resource in state.config_rows
 
 
-def steps_of(state: StateTables, stream: Stream) -> tuple[Step, ...]:
+def steps_of(state: StateTables, stream: Stream) -> tuple[HidingStep, ...]:
     """Return a stream's steps. Their offsets ascend, and lie above its stored start and at most at its committed end."""
     return keyspace_of(state.stored_topics[stream.topic_id]).get(state, stream.stream_id) or ()
 
@@ -112,13 +112,13 @@ def visible_start(state: StateTables, stream_id: int) -> Offset:
     return Offset(offsets_of(state, stream_id).stop)
 
 
-def kept_by_undeletion(steps: tuple[Step, ...], since_ms: int) -> tuple[Step, ...]:
+def kept_by_undeletion(steps: tuple[HidingStep, ...], since_ms: int) -> tuple[HidingStep, ...]:
     """Return the first steps, which an undeletion leaves."""
     kept = (count for count, step in enumerate(steps, 1) if step.since_ms < since_ms or step.until_ms == PURGED)
     return steps[: max(kept, default=0)]
 
 
-def lowered(state: StateTables, stream: Stream, start_offset: int) -> tuple[Step, ...]:
+def lowered(state: StateTables, stream: Stream, start_offset: int) -> tuple[HidingStep, ...]:
     """Return a stream's steps after its visible start has fallen to an offset, or as far as it can. Purged steps stay."""
     steps = steps_of(state, stream)
     start = max(start_offset, stream.start_offset, *(step.offset for step in steps if step.until_ms == PURGED))
@@ -163,7 +163,7 @@ def fit_to_streams(state: StateTables) -> None:
                 state.config_rows[keyspace.resource] = keyspace.command(left).upserts
 
 
-def _fitted(steps: tuple[Step, ...], stream: Stream | None) -> tuple[Step, ...]:
+def _fitted(steps: tuple[HidingStep, ...], stream: Stream | None) -> tuple[HidingStep, ...]:
     if stream is None:
         return ()
     by_offset = {min(step.offset, stream.committed_end): step for step in reversed(steps)}

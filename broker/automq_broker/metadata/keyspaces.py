@@ -170,7 +170,7 @@ class RestoreOrigin:
     """The restored links by name, and whether each was paused at the point."""
 
 
-class Step(NamedTuple):
+class HidingStep(NamedTuple):
     """The records of a partition below `offset` and above the step before, hidden from `since_ms` until `until_ms`."""
 
     offset: int
@@ -179,8 +179,8 @@ class Step(NamedTuple):
 
 
 @lru_cache(maxsize=16_384)  # COST: each fetch from a replica reads its partition's steps
-def _decode_steps(text: str) -> tuple[Step, ...]:
-    return tuple(Step(*each) for each in json.loads(text))
+def _decode_steps(text: str) -> tuple[HidingStep, ...]:
+    return tuple(HidingStep(*each) for each in json.loads(text))
 
 
 def _encode_durability(value: RegisteredWal | Durability) -> str:
@@ -212,7 +212,7 @@ _GAPS: Final = Codec[offset_gaps.Gaps](offset_gaps.encode, lru_cache(maxsize=16_
 _ID_OR_NAME: Final = Codec[int | str](str, lambda text: int(text) if text.isdecimal() else text)
 _PARTITION: Final = Codec[tuple[str, int]](lambda each: f"{each[0]}:{each[1]}", _decode_partition)
 _POLICY_KEY: Final = Codec[tuple[str, str]](":".join, _decode_policy_key)
-_STEPS: Final = Codec[tuple[Step, ...]](json_rows.encode, _decode_steps)
+_STEPS: Final = Codec[tuple[HidingStep, ...]](json_rows.encode, _decode_steps)
 _UUID: Final = Codec[UUID](str, UUID)
 
 # --- the cluster ---

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from automq_broker.contract import tables
-from automq_broker.engine.erasure import Step
+from automq_broker.engine.erasure import ErasureStep
 from automq_broker.metadata import hidden
 from automq_broker.metadata.commands import DeleteTopic
 from automq_broker.metadata.trash import PurgeTopic
@@ -96,7 +96,7 @@ def test_the_first_step_is_never_shared_with_a_release_that_destroys_what_can_be
     @play()
     async def _(life):
         await life.start()
-        assert CLEAN_OF_0_5_0 not in set(Step)
+        assert CLEAN_OF_0_5_0 not in set(ErasureStep)
         answer = await life.running.engine.eraser.poll(EraseStepRequest(job_id=1, step=CLEAN_OF_0_5_0))
         assert answer.is_finished
         assert "after the upgrade" in answer.problems[0]

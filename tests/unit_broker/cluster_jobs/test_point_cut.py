@@ -11,7 +11,7 @@ from automq_broker.assembly.point_cut import CutService
 from automq_broker.assembly.transactions import Transactions
 from automq_broker.cluster_jobs.point_cut import CutFailed
 from automq_broker.coordinators.transactions import TransactionCoordinatorConfig
-from automq_broker.engine.point_hold import HOLD_S, HOLD_S_MAX, Step
+from automq_broker.engine.point_hold import HOLD_S, HOLD_S_MAX, CutStep
 from automq_broker.kernel.errors import Retry
 from automq_broker.kernel.ids import NodeId, Offset
 from automq_broker.metadata import keyspaces
@@ -41,7 +41,7 @@ class Brokers:
         self.cuts: dict[int, CutService] = {}
         self.streams: dict[str, int] = {}
         self.sent: list[CutStepRequest] = []
-        self.unreachable_at: Step | None = None
+        self.unreachable_at: CutStep | None = None
 
     async def start(self) -> None:
         for node_id in (1, 2):
@@ -212,7 +212,7 @@ async def test_a_failure_releases_the_commits_at_once(brokers: Brokers) -> None:
 
     with pytest.raises(Retry):
         await brokers.take(fail)
-    brokers.unreachable_at = Step.UPLOAD
+    brokers.unreachable_at = CutStep.UPLOAD
     with pytest.raises(CutFailed, match="broker 2 did not answer: connection refused"):
         await brokers.take()
     assert await brokers.commit() < 1

@@ -172,7 +172,7 @@ STORED = {
             f"expiry:{TOKEN_KEY}": "6",
         },
     ),
-    "hidden-records:7": (keyspaces.HIDDEN_RECORDS.of("7"), {8: (keyspaces.Step(5, 1, 9),)}, {"8": "[[5,1,9]]"}),
+    "hidden-records:7": (keyspaces.HIDDEN_RECORDS.of("7"), {8: (keyspaces.HidingStep(5, 1, 9),)}, {"8": "[[5,1,9]]"}),
     "offset-gaps": (keyspaces.OFFSET_GAPS, {8: ((5, 90), (95, 1 << 40))}, {"8": "5-90,95-1099511627776"}),
     "retention-defaults": (keyspaces.RETENTION_DEFAULTS, {"1": '{"retention.ms":"1"}'}, {"1": '{"retention.ms":"1"}'}),
     "user-owners": (keyspaces.USER_OWNERS, {"app": "team/app"}, {"app": "team/app"}),

@@ -17,7 +17,7 @@ from automq_broker.kernel.ids import Offset
 from automq_broker.kernel.steps import Steps
 from automq_broker.metadata import hidden, restored
 from automq_broker.metadata.commands import CATCH_UP, AdvanceStart
-from automq_broker.metadata.keyspaces import Step
+from automq_broker.metadata.keyspaces import HidingStep
 from automq_broker.metadata.rows import ResourceType
 from automq_broker.ports import Clock, Metadata
 
@@ -67,7 +67,7 @@ class HiddenRecords:
         kept_ms = 0 if topic is None else self._changes.kept_ms(topic)
         return self._clock.now_ms() + kept_ms if kept_ms else None
 
-    def deadline_ms(self, step: Step) -> int:
+    def deadline_ms(self, step: HidingStep) -> int:
         """Return when a step's records are deleted. The erasure deadline may have been lowered since they were hidden."""
         return min(step.until_ms, step.since_ms + self._changes.kept_ms_max())
 
@@ -105,7 +105,7 @@ class HiddenRecords:
         )
         await self._expire_one(partition, command)
 
-    def _is_due(self, step: Step) -> bool:
+    def _is_due(self, step: HidingStep) -> bool:
         """SAFETY: what a restore or a rescue has brought back waits for the release of its hold, however old it is."""
         is_held = step.since_ms < restored.held_since_ms(self._metadata.state).get(Hold.RETENTION, 0)
         return step.until_ms == hidden.PURGED or (not is_held and self.deadline_ms(step) <= self._clock.deletion_ms())

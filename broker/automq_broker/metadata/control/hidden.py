@@ -10,7 +10,7 @@ from automq_broker.metadata import features, former_configs, hidden, links
 from automq_broker.metadata.control import streams, topics
 from automq_broker.metadata.decision import Decision
 from automq_broker.metadata.hidden import ExpireHidden, HideRecords, LowerStarts, PurgeHidden, UndeleteRecords
-from automq_broker.metadata.keyspaces import Step
+from automq_broker.metadata.keyspaces import HidingStep
 from automq_broker.metadata.records import ConfigsChanged
 from automq_broker.metadata.rows import UNDELETIONS_CONFIG, ResourceType
 from automq_broker.metadata.state_tables import StateTables
@@ -24,12 +24,14 @@ def hide(state: StateTables, command: HideRecords) -> Decision[None]:
     stream = _checked_stream(state, command)
     if command.start_offset <= hidden.visible_start(state, stream.stream_id):
         return Decision((), None)
-    steps = _appended(hidden.steps_of(state, stream), Step(command.start_offset, command.now_ms, command.until_ms))
+    steps = _appended(
+        hidden.steps_of(state, stream), HidingStep(command.start_offset, command.now_ms, command.until_ms)
+    )
     keyspace = hidden.keyspace_of(state.stored_topics[stream.topic_id])
     return Decision((keyspace.record({stream.stream_id: steps}),), None)
 
 
-def _appended(steps: tuple[Step, ...], new: Step) -> tuple[Step, ...]:
+def _appended(steps: tuple[HidingStep, ...], new: HidingStep) -> tuple[HidingStep, ...]:
     """Return the steps with a new last one. Steps with one deadline are joined, as are the closest two beyond the limit.
 
     A joined step has the earlier `since_ms`, from which an erasure counts, and the later deadline.
@@ -43,7 +45,7 @@ def _appended(steps: tuple[Step, ...], new: Step) -> tuple[Step, ...]:
     else:
         return steps
     first, second = steps[place : place + 2]
-    joined = Step(second.offset, first.since_ms, max(first.until_ms, second.until_ms))
+    joined = HidingStep(second.offset, first.since_ms, max(first.until_ms, second.until_ms))
     return (*steps[:place], joined, *steps[place + 2 :])
 
 
@@ -93,11 +95,11 @@ def purge(state: StateTables, command: PurgeHidden) -> Decision[None]:
     features.check_has_undo(state)
     topic = topics.existing(state, command.topic_id)
     before = hidden.keyspace_of(topic).read(state)
-    due = {key: (Step(steps[-1].offset, steps[0].since_ms, hidden.PURGED),) for key, steps in before.items()}
+    due = {key: (HidingStep(steps[-1].offset, steps[0].since_ms, hidden.PURGED),) for key, steps in before.items()}
     return _changed(topic, former_configs.after_purge(command.now_ms), due)
 
 
-def _changed(topic: Topic, upserts: Mapping[str, str], steps: Mapping[int, tuple[Step, ...]]) -> Decision[None]:
+def _changed(topic: Topic, upserts: Mapping[str, str], steps: Mapping[int, tuple[HidingStep, ...]]) -> Decision[None]:
     flat = tuple(chain.from_iterable(upserts.items()))
     configs = ConfigsChanged(resource_type=ResourceType.TOPIC, resource_name=topic.name, upserts=flat, deletes=())
     left, gone = {key: each for key, each in steps.items() if each}, [key for key, each in steps.items() if not each]

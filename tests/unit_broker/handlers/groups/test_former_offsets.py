@@ -99,7 +99,7 @@ class Clients:
         """Hide the records of `t` below an offset."""
         state, now_ms = self.broker.life.control.state, LoopClock().now_ms()
         topic = state.stored_topics[FIRST]
-        steps = (hidden.Step(offset=offset, since_ms=now_ms, until_ms=now_ms + 86_400_000),)
+        steps = (hidden.HidingStep(offset=offset, since_ms=now_ms, until_ms=now_ms + 86_400_000),)
         keyspace = hidden.keyspace_of(topic)
         state.config_rows[keyspace.resource] = keyspace.command({topic.streams[0]: steps}).upserts
 

@@ -188,7 +188,7 @@ def test_the_copy_begins_at_the_visible_start_unless_hidden_records_are_wanted(w
     steps = hidden.keyspace_of(point_in(backup()).stored_topics[stream.topic_id])
     store = backup(
         StartAdvanced(stream_id=stream.stream_id, start_offset=1, since_ms=1),
-        steps.record({stream.stream_id: (keyspaces.Step(visible, 1, 2),)}),
+        steps.record({stream.stream_id: (keyspaces.HidingStep(visible, 1, 2),)}),
     )
 
     async def scenario(cluster, node):
