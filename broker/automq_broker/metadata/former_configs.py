@@ -39,8 +39,10 @@ class _History:
     purged_ms: int = 0
 
     def extended(self, former: Former, kept_ms: int) -> "_History":
-        recent = [each for each in self.changes if each.changed_ms > former.changed_ms - kept_ms]
-        changes = [*(each for each in recent if each.values != former.values), former]
+        """SAFETY: old changes stay while there is room, because a clock that is ahead makes recent ones look old."""
+        changes = [*(each for each in self.changes if each.values != former.values), former]
+        if len(changes) > _CHANGES_MAX:
+            changes = [each for each in changes if each.changed_ms >= former.changed_ms - kept_ms]
         # The oldest values have applied for the longest time, so they protect the most records.
         return replace(self, changes=(changes[0], *changes[1:][1 - _CHANGES_MAX :]))
 
