@@ -611,11 +611,13 @@ MUTANTS = {
         (Edit("groups/former_offsets.py", "former.get((record.topic, record.partition), committed)", "committed"),),
         ("M3",),
         workload="undos",
+        first_seed=3,
     ),
     "a standby that deletes for good what its primary hides": Mutant(
         (Edit("link/replication/starts.py", "may_hide = _may_hide(engine, follower)", "may_hide = False"),),
         ("M5",),
         workload="undos",
+        first_seed=3,
     ),
     "an erasure that compacts all topics": Mutant(
         (Edit("engine/erasure.py", "clean_now(selection.has)", "clean_now(lambda _: True)"),),

@@ -48,7 +48,8 @@ class Eraser:
         result = await self._user.do("erase", partial(self._follow, request))
         self._user.note(f"has erased {request!r}: {result!r}")
         self._stage.counts["erasures"] += 1
-        await self._stage.check_topic(self._table, "M6")
+        if self._user.scene.world.options.bucket_clock is None:  # a step of the clock rightly makes a pass due
+            await self._stage.check_topic(self._table, "M6")
         self._check_named(request, result)
         if not result.problems:
             self._check_bucket()

@@ -61,6 +61,7 @@ class User:
         """Repeat `work` until it succeeds, or is refused with `done_if`. After the heal, it must do so within a limit."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + 2 * LIVENESS_S
+        difference = ""
         while True:
             with sockets.recording() as opened:
                 try:
@@ -73,11 +74,12 @@ class User:
             if isinstance(failure, ClientFault) and failure.code == done_if:
                 return None
             self.note(f"cannot {what} yet: {failure!r}")
+            if isinstance(failure, Differs):
+                difference = str(failure)
             if not self.scene.is_healed:
                 deadline = loop.time() + 2 * LIVENESS_S
             elif loop.time() > deadline:
-                is_named = isinstance(failure, Differs)
-                raise Violation(str(failure) if is_named else f"I15: {self._name} cannot {what}: {failure!r}")
+                raise Violation(difference or f"I15: {self._name} cannot {what}: {failure!r}")
             await asyncio.sleep(_PAUSE_S[self.scene.is_healed])
 
     def _client(self) -> Client:
