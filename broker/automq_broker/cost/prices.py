@@ -1,4 +1,15 @@
-"""Cloud prices and sizing assumptions, each with its source, and the TOML file that overrides them."""
+"""Cloud prices and sizing assumptions, each with its source, and the TOML file that overrides them.
+
+The list prices were checked in December 2026 against these sources:
+
+- S3 storage: CloudBurn, March 2026, https://cloudburn.io/blog/amazon-s3-pricing
+- S3 requests and traffic between zones: AWS's price lists of November 2026, at second hand.
+- EBS gp3: `ebs-optimization.md` in https://github.com/aws/agent-toolkit-for-aws, early 2026. The price of its
+  throughput is from AWS's price table, at second hand and undated.
+- m7g.xlarge: twice the m7g.large of FactualMinds, June 2026,
+  https://www.factualminds.com/blog/amazon-ec2-on-demand-pricing-instance-families-2026/
+- MSK: `msk_sizing.py` in the same toolkit, October 2026.
+"""
 
 import tomllib
 from dataclasses import dataclass, fields, replace

@@ -50,7 +50,20 @@ class TableVersion(IntEnum):
     """
 
     V1 = 1
-    """The tables of release 0.2.0."""
+    """The tables of release 0.2.0. They keep these rules, also for new fields:
+
+    - Names keep their spelling, except that a dot becomes `_`. A new field that differs from an earlier one only in
+      case halts the table.
+    - Debezium's and Connect's own types, JSON Schema's formats, and Avro's nanosecond timestamps, `big-decimal` and
+      `uuid` on a `fixed` keep their underlying type.
+    - Avro's times are of the type `time`, which Spark cannot read.
+    - Connect's decimals in JSON, Confluent's in Protobuf, and fields that are always null are strings. `google.type`
+      messages and `VariableScaleDecimal` are structs.
+    - JSON of several types is a string with JSON, in which strings have quotes. `_extra` holds only undeclared
+      properties.
+    - If an Avro field becomes a union, a record's values move to its member's field, and other types halt the table.
+    - A Protobuf timestamp outside the years 1 to 9999 makes the record bad.
+    """
 
     V2 = 2
     """All new tables."""

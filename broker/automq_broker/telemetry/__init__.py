@@ -4,4 +4,7 @@
 values. The stored values are bounded by a number of series, and expire when a client stops pushing.
 
 This package does not know where subscriptions are stored or how the values are exposed.
+
+A push may have 5000 series, each with 512 characters of name and attributes. A silent client's values stay for three
+intervals, and at least a minute.
 """

@@ -4,6 +4,10 @@ A process that cannot read a partition's last checkpoint continues without it (`
 checkpoints then omit the transactions that were open, exactly as if they had committed. That matters once the lost
 object is restored. It can only happen at a writer-epoch boundary, where one process continued from another's range, so
 records are scanned only there.
+
+Release 0.1.0 uploaded a takeover's records without a boundary. If producer state was lost in such a takeover, its
+object may never be compacted until the records up to the marker are deleted. If an interrupted adopter uploaded that
+object, or a rescue followed, restoring it can expose aborted records to read_committed consumers.
 """
 
 import asyncio

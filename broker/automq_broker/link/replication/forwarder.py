@@ -9,6 +9,9 @@ A producer's batches keep their order by two rules:
 - When a batch gets a retriable error, so do the producer's later batches.
 - A producer that the partition does not know has one batch under way at a time, because the source would accept its
   second batch even if it had refused the first.
+
+If the source deletes or compacts a batch before it is copied back, its producer still continues after the promotion.
+That fails only if the link is deleted, and the partition then moves before the producer's next batch.
 """
 
 import asyncio

@@ -2,6 +2,9 @@
 
 Once the end is decided, the log does not grow during the topic's attempt. The controller accepts a seal only at the end
 of the data in the bucket. All partitions that are ready together share one upload and one commit.
+
+From Kafka 2.8 on, a cut-over also waits for a transaction whose records the source has deleted. It cannot see one that
+has not written to the partition. The marker of such a transaction follows the cut at the source, and no record is lost.
 """
 
 import asyncio
