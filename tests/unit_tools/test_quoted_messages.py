@@ -22,7 +22,7 @@ PAGES = (
     "operate/restore-metadata.md",
     "reference/storage.md",
 )
-NOT_A_MESSAGE = re.compile(r"(automq|kubectl|helm|curl|fuser|sum) |kafka-|--|.*automq_\w|[\w.]+: \w+$|\d+ / \(")
+NOT_A_MESSAGE = re.compile(r"(automq|kubectl|helm|kcat|curl|fuser|sum) |kafka-|--|.*automq_\w|[\w.]+: \w+$|\d+ / \(")
 
 
 def quoted_messages(page):
