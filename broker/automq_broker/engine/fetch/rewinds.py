@@ -18,7 +18,8 @@ Clients that fetch by topic name often have no epoch; kafka-python forgets it af
 1. While a name is in the trash, the leader notes each connection's positions in the topic that has the name now.
 2. A swap gives each restored partition the leader of the partition that it replaces, so the connection stays.
 3. A fetch that continues from the noted position gets OFFSET_OUT_OF_RANGE.
-4. The ListOffsets with which the consumer then resets its position returns the log start, also for `latest`.
+4. Until that connection fetches again, the consumer's ListOffsets return the log start, also for `latest`. KafkaJS sends
+   them on another connection, and Sarama sends two.
 
 A consumer may also reconnect, or its leader may restart. So while a restored topic is on hold, the first fetch of a new
 connection is refused too if a reader of a replaced topic (`metadata.trash.replaced_topics`) can have that offset. Unless
@@ -48,6 +49,9 @@ from automq_broker.wire.codes import ErrorCode
 REJOIN_S: Final = 10.0
 """The time in which the members of a group learn of a restore: two heartbeats at the longest default interval."""
 
+_RESET_S: Final = 60.0
+"""How long a refused consumer's `latest` is the log start, if the refused connection never fetches again."""
+
 _PARTITIONS_MAX: Final = 100_000
 _CONNECTIONS_MAX: Final = 10_000
 _READERS_MAX: Final = 100
@@ -65,7 +69,10 @@ class _Position:
 
 @dataclass(slots=True)
 class _Readers:
-    """The last fetch offset of each connection, also of closed ones, in a partition that was opened empty at `epoch`."""
+    """The last fetch offset of each connection in a partition that was opened empty at `epoch`.
+
+    A closed connection stays. One that has continued in the restored partition does not.
+    """
 
     epoch: int
     offsets: dict[int, int] = field(default_factory=dict)
@@ -93,6 +100,8 @@ class Rewinds:
         """The log start offset that a consumer was told, by stream and by the consumer's hash."""
         self._positions: LruCache[int, dict[str, dict[int, _Position]]] = LruCache(_CONNECTIONS_MAX)
         """By connection, topic name and partition."""
+        self._refused_s: LruCache[tuple[StreamId, int], dict[int, float]] = LruCache(_PARTITIONS_MAX)
+        """When each connection that has not fetched since was refused, by stream and by the consumer's hash."""
         self._first_asked_s: LruCache[tuple[StreamId, int], float] = LruCache(_PARTITIONS_MAX)
         """When a restored partition first saw such a position, by stream and leader epoch."""
         self._readers: LruCache[int, _Readers] = LruCache(_PARTITIONS_MAX)
@@ -137,7 +146,7 @@ class Rewinds:
         noted = self._positions.peek(connection_id)
         return self._metadata.state.trash_ids.first_of(names) is not None or bool(noted and noted.keys() & names)
 
-    def check_position(self, partition: Partition, offset: int, connection_id: int) -> None:
+    def check_position(self, partition: Partition, offset: int, connection_id: int, consumer: Hashable) -> None:
         """Note a fetch offset, or raise ClientFault if it may continue a position in another topic."""
         state = self._metadata.state
         replaced = trash.replaced_topics(state, partition.topic)
@@ -146,17 +155,19 @@ class Rewinds:
         if (noted := self._positions.get(connection_id)) is None:
             noted = self._positions[connection_id] = {}
         of_topic = noted.setdefault(partition.topic, {})
-        if partition.index not in of_topic:
-            streams = [
-                state.streams[each.streams[partition.index]] for each in replaced if partition.index < len(each.streams)
-            ]
-            if assumed := self._assumed_position(streams, partition, offset):
-                of_topic[partition.index] = assumed
+        streams = [
+            state.streams[each.streams[partition.index]] for each in replaced if partition.index < len(each.streams)
+        ]
+        if partition.index not in of_topic and (assumed := self._assumed_position(streams, partition, offset)):
+            of_topic[partition.index] = assumed
         last = of_topic.get(partition.index)
         if last is not None and self._continues(last, partition, offset):
             self._let_groups_rejoin(partition)
             last.refused_offset = offset
+            refused = self._recent_refusals(partition, consumer) | {connection_id: self._clock.monotonic()}
+            self._refused_s[partition.stream_id, hash(consumer)] = refused
             raise ClientFault(ErrorCode.OFFSET_OUT_OF_RANGE, f"offset {offset} is from another topic with this name")
+        self._accept(partition, streams, connection_id, consumer)
         if (readers := self._readers.peek(partition.stream_id)) is not None:
             readers.note(connection_id, offset)
         if replaced or trash.namesakes(state, partition.topic):
@@ -166,14 +177,27 @@ class Rewinds:
         if not of_topic:
             del noted[partition.topic]
 
-    def take_reset(self, partition: Partition, connection_id: int) -> bool:
-        """Return True once if `check_position` has made this connection reset its position."""
+    def take_reset(self, partition: Partition, connection_id: int, consumer: Hashable) -> bool:
+        """Return whether `check_position` has made this consumer reset its position."""
         noted = self._positions.peek(connection_id)
         last = noted.get(partition.topic, {}).get(partition.index) if noted else None
         if last is None or last.refused_offset is None:
-            return False
+            return bool(self._recent_refusals(partition, consumer))
         last.stream_id, last.offset, last.refused_offset = partition.stream_id, partition.log.start_offset, None
         return True
+
+    def _recent_refusals(self, partition: Partition, consumer: Hashable) -> dict[int, float]:
+        refused = self._refused_s.peek((partition.stream_id, hash(consumer))) or {}
+        oldest_s = self._clock.monotonic() - _RESET_S
+        return {connection_id: at_s for connection_id, at_s in refused.items() if at_s > oldest_s}
+
+    def _accept(self, partition: Partition, replaced: Sequence[Stream], connection_id: int, consumer: Hashable) -> None:
+        """Forget a connection's refusal and its positions in the replaced partitions, because it reads this one now."""
+        if refused := self._refused_s.peek((partition.stream_id, hash(consumer))):
+            refused.pop(connection_id, None)
+        for stream in replaced:
+            if (readers := self._readers.peek(stream.stream_id)) is not None:
+                readers.offsets.pop(connection_id, None)
 
     def _assumed_position(self, replaced: Sequence[Stream], partition: Partition, offset: int) -> _Position | None:
         """Return the position in a replaced partition that a new connection's fetch may continue. Raises ClientFault."""

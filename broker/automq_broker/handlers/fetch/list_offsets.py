@@ -23,6 +23,7 @@ from automq_broker.concurrency.many_tasks import cancel_all, results_of
 from automq_broker.engine.partition import Partition
 from automq_broker.handlers.authorization import Operation, check_topic
 from automq_broker.handlers.context import RequestContext
+from automq_broker.handlers.fetch.partition_response import consumer_of
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.steps import Steps
 from automq_broker.log import epochs
@@ -102,7 +103,8 @@ def _fill_now(lookup: _Lookup, isolation: Isolation, context: RequestContext) ->
         row.error_code = fault.code
         return True
     log = partition.log
-    if timestamp == LATEST and context.services.engine.rewinds.take_reset(partition, context.connection_id):
+    rewinds = context.services.engine.rewinds
+    if timestamp == LATEST and rewinds.take_reset(partition, context.connection_id, consumer_of(context)):
         timestamp = EARLIEST
     if timestamp == LATEST and (log.is_stability_known or isolation is not Isolation.READ_COMMITTED):
         row.offset, row.leader_epoch = log.readable_end(isolation), log.leader_epoch

@@ -100,7 +100,9 @@ def resolve(
                 partition = engine.partition(name, requested.partition)
                 epochs.check_current_epoch(requested.current_leader_epoch, partition.log.leader_epoch)
                 if checks_positions:
-                    engine.rewinds.check_position(partition, requested.fetch_offset, context.connection_id)
+                    engine.rewinds.check_position(
+                        partition, requested.fetch_offset, context.connection_id, consumer_of(context)
+                    )
                 entry.partition = partition
             except ClientFault as fault:
                 refuse(entry, fault)
@@ -170,7 +172,7 @@ def read_now(entry: PartitionFetch, budget: ResponseBudget, context: RequestCont
         if _diverges(entry, context):
             return True
         engine, requested, start = context.services.engine, entry.requested, entry.partition.log.start_offset
-        if 0 <= requested.fetch_offset < start and engine.rewinds.is_rewound(entry.partition, _consumer(context)):
+        if 0 <= requested.fetch_offset < start and engine.rewinds.is_rewound(entry.partition, consumer_of(context)):
             requested.fetch_offset = start
         answer = engine.reader.read_now(entry.partition, requested.fetch_offset, limit, entry.isolation)
     except ClientFault as fault:
@@ -229,11 +231,11 @@ def fill(entry: PartitionFetch, answer: ReadResult, budget: ResponseBudget, limi
 def epoch_end(partition: Partition, epoch: int, context: RequestContext) -> tuple[int, int]:
     """Return the leader epoch and the end offset against which a consumer validates its position, or (-1, -1)."""
     engine = context.services.engine
-    rewound = engine.rewinds.end_of_skipped_epoch(partition, epoch, _consumer(context))
+    rewound = engine.rewinds.end_of_skipped_epoch(partition, epoch, consumer_of(context))
     return rewound or engine.end_offset_for_epoch(partition, epoch)
 
 
-def _consumer(context: RequestContext) -> tuple[str, str, str]:
+def consumer_of(context: RequestContext) -> tuple[str, str, str]:
     """Identify a consumer across its connections."""
     return context.principal, context.client_host, context.client_id
 

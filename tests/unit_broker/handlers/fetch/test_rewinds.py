@@ -28,8 +28,9 @@ from unit_broker.handlers.transactions.trash_support import Broker, running
 class Client:
     """One connection that reads partition 0 of the topic `t`."""
 
-    def __init__(self, broker: Broker, connection_id: int = 1) -> None:
-        self._broker, self._identity = broker, {"connection_id": connection_id, "client_id": f"client-{connection_id}"}
+    def __init__(self, broker: Broker, connection_id: int = 1, client_id: str = "") -> None:
+        self._broker = broker
+        self._identity = {"connection_id": connection_id, "client_id": client_id or f"client-{connection_id}"}
 
     async def fetch(self, offset: int, version: int = 12) -> int | E | None:
         """Return the offset of the first record, None without records, or the error."""
@@ -120,8 +121,10 @@ def test_a_consumer_without_an_epoch_is_reset_to_the_log_start(start: int, is_re
             assert await client.fetch(6) is E.NOT_LEADER_OR_FOLLOWER
             await asyncio.sleep(REJOIN_S)
             assert await client.fetch(6) is await client.fetch(6) is E.OFFSET_OUT_OF_RANGE
-            assert [await Client(broker, 2).latest(), await client.latest(), await client.latest()] == [30, start, 30]
+            assert await Client(broker, 2).latest() == 30
+            assert [await client.latest(), await client.latest()] == [start, start], "Sarama asks twice"
             assert [await client.fetch(offset) for offset in (start, 25)] == [start, 25]
+            assert await client.latest() == 30
 
     run_virtual(scenario())
 
@@ -162,6 +165,40 @@ def test_a_consumer_that_reconnects_is_reset_to_the_log_start(start: int, is_swa
             assert [await reconnected.fetch(offset) for offset in (start, start + 5)] == [start, start + 5]
 
     run_virtual(scenario())
+
+
+@pytest.mark.parametrize("fetches_again", [True, False])
+def test_a_consumer_that_lists_offsets_on_another_connection_is_reset_to_the_log_start(fetches_again: bool) -> None:
+    async def scenario() -> None:
+        async with running() as broker:
+            await recreated(broker, 0)
+            fetching = Client(broker, 1, "kafkajs")
+            listing = Client(broker, 2, "kafkajs")
+            assert await fetching.fetch(4) == 4
+            await broker.restore()
+            await written(broker, 0)
+            assert await refused_after_waiting(fetching, 6)
+            assert await listing.latest() == 0
+            if fetches_again:
+                assert await fetching.fetch(0) == 0
+            else:
+                await asyncio.sleep(60)
+            assert await listing.latest() == 30
+
+    run_virtual(scenario())
+
+
+@story
+async def test_a_reader_that_has_moved_to_the_restored_topic_can_reconnect_at_any_offset() -> None:
+    async with running() as broker:
+        await recreated(broker, 0)
+        client = Client(broker, 1)
+        assert await client.fetch(4) == 4
+        await broker.restore()
+        await written(broker, 0)
+        assert await refused_after_waiting(client, 6)
+        assert await client.fetch(await client.latest()) == 0
+        assert await Client(broker, 2).fetch(5) == 5
 
 
 @story
