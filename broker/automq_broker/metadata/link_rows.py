@@ -5,11 +5,15 @@ from functools import lru_cache
 from typing import Any, Final
 from uuid import UUID
 
+from automq_broker.contract import tables
 from automq_broker.kernel.regex import compiled
 from automq_broker.metadata.internal_topics import INTERNAL_TOPICS
 
 EARLIEST: Final = -1
 """The value of `Link.from_ms` that copies every record that the source still has."""
+
+OWN_GROUPS: Final = frozenset({tables.GROUP})
+"""The groups that hold the status of each cluster's own programs. No link copies their offsets or holds them back."""
 
 _ALL: Final = ".*"
 
@@ -53,7 +57,11 @@ class Link:
         return _matches(self.topics, name) and not _matches(self.excluded_topics, name)
 
     def selects_group(self, group_id: str) -> bool:
-        """Whether the patterns select this consumer group.
+        """Whether the link selects this consumer group."""
+        return group_id not in OWN_GROUPS and self.matches_group(group_id)
+
+    def matches_group(self, group_id: str) -> bool:
+        """Whether the patterns select this name.
 
         Beside narrower selections, the exclusion `.*` means all other groups, which RE2 cannot express otherwise.
         """
@@ -63,12 +71,12 @@ class Link:
         return _matches(self.groups, group_id) and not _matches(excluded, group_id)
 
     def names_group(self, group_id: str) -> bool:
-        """Whether the patterns select or exclude this consumer group."""
-        return _matches(self.groups + self.excluded_groups, group_id)
+        """Whether the link selects or excludes this consumer group."""
+        return group_id in OWN_GROUPS or _matches(self.groups + self.excluded_groups, group_id)
 
     def excludes_group(self, group_id: str) -> bool:
         """Whether the link copies no offsets of this consumer group."""
-        return _matches(self.excluded_groups, group_id) and not self.selects_group(group_id)
+        return self.names_group(group_id) and not self.selects_group(group_id)
 
     @property
     def copies_groups(self) -> bool:

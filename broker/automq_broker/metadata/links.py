@@ -18,6 +18,7 @@ from automq_broker.metadata import json_rows, keyspaces
 from automq_broker.metadata.commands import Command, SetConfigs
 from automq_broker.metadata.internal_topics import INTERNAL_PARTITIONS
 from automq_broker.metadata.link_rows import EARLIEST as EARLIEST  # noqa: PLC0414
+from automq_broker.metadata.link_rows import OWN_GROUPS as OWN_GROUPS  # noqa: PLC0414
 from automq_broker.metadata.link_rows import Gap as Gap  # noqa: PLC0414
 from automq_broker.metadata.link_rows import LastKnown as LastKnown  # noqa: PLC0414
 from automq_broker.metadata.link_rows import Link as Link  # noqa: PLC0414

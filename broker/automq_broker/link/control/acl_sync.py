@@ -29,7 +29,7 @@ def selected_acls(link: Link, acls: Iterable[Acl], topics: Collection[str], grou
         if acl.kind == Kind.TOPIC:
             return _covers_any(acl, topics)
         if acl.kind == Kind.GROUP:
-            return link.selects_group(acl.name) or _covers_any(acl, groups)
+            return link.matches_group(acl.name) or _covers_any(acl, groups)
         is_idempotent_write = acl.kind == Kind.CLUSTER and acl.operation == Operation.IDEMPOTENT_WRITE
         return acl.kind == Kind.TRANSACTIONAL_ID or is_idempotent_write
 
@@ -48,7 +48,7 @@ async def sync_acls(context: Context, link: Link) -> None:
     except IncompleteGroupList as error:
         listed, is_complete = list(error.groups), False
     others = await readers.unnamed(source, link, listed, {each.name for each in topics})
-    groups = {*filter(link.selects_group, listed), *others.known}
+    groups = {*filter(link.matches_group, listed), *others.known}
     is_complete = is_complete and not others.possible
     found = await source.acls()
     # SAFETY: the rows name the fence's rules only if no cut-over began or ended during the read.

@@ -200,7 +200,7 @@ async def _check_groups(context: Context, link: Link, measured: Measurement, top
                 "before you promote their config, offset and status topics, or topics that their connectors write"
             )
             plan.warnings.append(problem(name, "ConnectActive", message))
-        elif name in assigning and group.topics & topics:
+        elif name in assigning and name not in links.OWN_GROUPS and group.topics & topics:
             move = shell_command("automq link move-group", link.name, name)
             advice = f"stop them and run `{move}`, or they time out here"
             if link.excludes_group(name):

@@ -4,6 +4,7 @@ import asyncio
 import uuid
 
 import pytest
+from automq_broker.contract import tables
 from automq_broker.link.rules.groups import GroupStatus
 from automq_broker.link.source import SourceUnavailable
 from automq_broker.metadata.commands import CreateTopic
@@ -94,6 +95,18 @@ def test_an_excluded_group_and_one_that_reads_other_topics_get_nothing():
         world.source.groups["elsewhere"].commit("other", 0, 2)
         await world.synced()
         assert (world.stored("app"), await world.statuses()) == ({}, [GroupStatus(name="g", state="followed")])
+
+    run(work)
+
+
+@pytest.mark.parametrize("patterns", [("g",), (".*",)])
+def test_the_table_workers_of_both_clusters_keep_their_own_reports(patterns):
+    async def work(world, _):
+        await world.change_link(groups=patterns)
+        world.source.groups[tables.GROUP].commit("t", 0, 2)
+        await world.synced()
+        assert world.stored(tables.GROUP) == {}
+        assert await world.commit(1, name=tables.GROUP) == 0
 
     run(work)
 
