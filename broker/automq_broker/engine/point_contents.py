@@ -96,13 +96,19 @@ class PointContents:
         slicer = TimeSlicer()
         for stream in streams:
             topic = point.stored_topics[stream.topic_id]
-            name = original_name(topic.name)
+            name = self._present_name(stream.stream_id) or original_name(topic.name)
             if not topic.is_internal and name not in names:
                 stored = sum(span.records for span in stream.rows_from(0, len(stream.ends)))
                 if stored > await self._records_below(StreamId(stream.stream_id), stream.committed_end):
                     names.add(name)
             await slicer.spend(10 + 5 * len(stream.ends))
         return sorted(names)
+
+    def _present_name(self, stream_id: int) -> str | None:
+        """Return the name by which an erasure selects a stream's topic, which a restore can change, or None if it is purged."""
+        state = self._metadata.state
+        stream = state.streams.get(stream_id)
+        return None if stream is None else original_name(state.stored_topics[stream.topic_id].name)
 
     async def _records_below(self, stream_id: StreamId, end: int) -> int:
         """Return how many records the live objects store below `end`, which is the end of a batch."""

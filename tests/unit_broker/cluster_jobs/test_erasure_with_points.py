@@ -7,7 +7,7 @@ import uuid
 import pytest
 from automq_broker.cluster_jobs.point_taker import PointTaker
 from automq_broker.engine.partition import Partition
-from automq_broker.metadata import points
+from automq_broker.metadata import points, trash
 from automq_broker.metadata.commands import DeleteTopic
 from automq_broker.objects.keys import POINTS_PREFIX
 from automq_broker.wire import records
@@ -89,6 +89,27 @@ def test_a_point_delays_it_whenever_the_records_in_its_objects_were_deleted(is_p
             assert (await erase(life)).points == (1,)
 
     run_virtual(scenario())
+
+
+@story
+async def test_a_point_delays_the_erasure_of_a_topic_that_was_restored_under_another_name() -> None:
+    async with World().life() as life:
+        (partition,) = await opened(life, name="before", cleanup_policy="delete")
+        for value in (b"secret", b"later"):
+            await write(partition, b"key", value)
+        await upload(life)
+        await take_point(life)
+        await life.running.engine.trimmer.advance_start(partition, 1)
+        await life.control.submit(DeleteTopic(topic_id=partition.topic_id, now_ms=LoopClock().now_ms()))
+        await asyncio.sleep(10)
+        new_id = uuid.uuid4()
+        await life.control.submit(
+            trash.RestoreTopic(topic_id=partition.topic_id, name="after", new_topic_id=new_id, now_ms=1)
+        )
+        await life.control.submit(trash.ReleaseHold(topic_id=new_id))
+        await asyncio.sleep(2)
+        (problem,) = (await erase(life, topics=("after",))).problems
+        assert "keeps deleted records of after until" in problem
 
 
 @story
