@@ -7,7 +7,11 @@ from typing import Final
 EXAMPLES: Final = "such as 2026-05-01T12:00:00Z, or 30m, 2h or 1d ago"
 
 _AGE: Final = re.compile(r"([0-9]{1,6}) ?([smhd])(?: ago)?")
-_NUMBER: Final = re.compile(r"[0-9]{10,18}")
+_ISO_AGE: Final = re.compile(
+    r"P(?=.*[0-9])(?:(?P<d>[0-9]{1,6})D)?(?:T(?:(?P<h>[0-9]{1,6})H)?(?:(?P<m>[0-9]{1,6})M)?(?:(?P<s>[0-9]{1,6})S)?)?"
+)
+"""An ISO 8601 duration, as the option --by-duration of Kafka's tools takes it."""
+_NUMBER: Final = re.compile(r"@?([0-9]{10,18})")
 _UNIT_MS: Final = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _EPOCH_MS_MIN: Final = 10**12
 """September 2001. A smaller number is not taken for a time."""
@@ -21,8 +25,11 @@ def parse(text: str, now_ms: int) -> int:
     text = text.strip()
     if age := _AGE.fullmatch(text):
         return max(0, now_ms - int(age[1]) * _UNIT_MS[age[2]])
-    if _NUMBER.fullmatch(text):
-        raise ValueError(f"{text!r} is not a time {EXAMPLES}{epoch_hint(int(text), now_ms)}")
+    if age := _ISO_AGE.fullmatch(text):
+        age_ms = sum(int(count) * _UNIT_MS[unit] for unit, count in age.groupdict("0").items())
+        return max(0, now_ms - age_ms)
+    if number := _NUMBER.fullmatch(text):
+        raise ValueError(f"{text!r} is not a time {EXAMPLES}{epoch_hint(int(number[1]), now_ms)}")
     try:
         moment = datetime.fromisoformat(text)
     except ValueError:

@@ -43,6 +43,10 @@ def _target(text: str) -> _Target:
         return _Place(text)
     if re.fullmatch(r"[0-9]{1,19}", text):
         return int(text)
+    if re.fullmatch(r"[+-][0-9]+", text):
+        raise click.BadParameter(
+            f"{text!r} is not an offset. Give the new offset itself; `automq group describe` shows the current ones"
+        )
     return _Time(past_ms(text))
 
 
