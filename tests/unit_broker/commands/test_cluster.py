@@ -437,6 +437,8 @@ def test_erase_fails_with_the_command_for_orphans_that_are_held_back(shell: Shel
     shell.cluster("sweep-orphans", "--yes")
     ended = shell.cluster("erase", "--wait", "--topics", "misspelt")
     assert (ended.code, "No topic matches --topics misspelt." in ended.out) == (OK, True)
+    ended = shell.cluster("erase", "--wait", "--topics", "one, other")
+    assert "No topic matches --topics other." in ended.out
 
 
 def test_nothing_to_recover_is_said_in_words(shell: Shell) -> None:

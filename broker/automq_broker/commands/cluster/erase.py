@@ -9,6 +9,7 @@ import click
 from automq_broker.commands.cluster.options import DEGRADED, client_options, show
 from automq_broker.commands.common.admin_client import AdminClient
 from automq_broker.commands.common.output import counted
+from automq_broker.commands.common.patterns import patterns_option
 from automq_broker.contract import admin
 from automq_broker.contract.admin.erasure import EraseRequest, Erasure
 from automq_broker.kernel.errors import Refused
@@ -30,8 +31,8 @@ Examples:
     is_flag=True,
     help="Wait for the result. Exits with status 3, and says why, if deleted records may remain.",
 )
-@click.option("--topics", metavar="REGEX", multiple=True, help="Erase only topics whose whole name matches.")
-@click.option("--exclude-topics", metavar="REGEX", multiple=True, help="Leave matching topics as they are.")
+@patterns_option("--topics", "Erase only topics whose whole name matches.")
+@patterns_option("--exclude-topics", "Leave matching topics as they are.")
 @client_options
 def erase(
     client: AdminClient, as_json: bool, is_waiting: bool, topics: tuple[str, ...], exclude_topics: tuple[str, ...]

@@ -16,6 +16,7 @@ from pydantic import ValidationError
 from automq_broker.commands.common.admin_client import ErrorResponse, connect
 from automq_broker.commands.common.admin_options import with_admin_client
 from automq_broker.commands.common.output import counted, echo, print_json
+from automq_broker.commands.common.patterns import patterns_option
 from automq_broker.contract import admin
 from automq_broker.contract.admin import links as api
 from automq_broker.contract.admin import refusals
@@ -110,12 +111,13 @@ def topic_selection(run: Callable[..., None]) -> Callable[..., None]:
 
     @click.argument("topics", metavar="[TOPIC]...", nargs=-1)
     @click.option("--all", "is_all", is_flag=True, help="Select all topics of the link.")
-    @click.option("--pattern", metavar="REGEX", help="Select the link's topics whose whole name matches.")
+    @patterns_option("--pattern", "Select the link's topics whose whole name matches.")
     @wraps(run)
-    def with_selection(*, topics: tuple[str, ...], is_all: bool, pattern: str | None, **options: Any) -> None:
+    def with_selection(*, topics: tuple[str, ...], is_all: bool, pattern: tuple[str, ...], **options: Any) -> None:
         if not (topics or is_all or pattern):
             raise click.UsageError("Name the topics, or use --all or --pattern.")
-        run(selection={"topics": topics, "pattern": ".*" if is_all else pattern}, **options)
+        any_pattern = "|".join(f"(?:{each})" for each in pattern) or None
+        run(selection={"topics": topics, "pattern": ".*" if is_all else any_pattern}, **options)
 
     return with_selection
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 import click
 
 from automq_broker.commands.common.output import age_text, counted, print_json, print_table, size_text, time_text
+from automq_broker.commands.common.patterns import patterns_option
 from automq_broker.commands.common.times import TIME_HELP
 from automq_broker.commands.link import values
 from automq_broker.commands.link.client import (
@@ -46,12 +47,10 @@ def _settings(run: Callable[..., None]) -> Callable[..., None]:
     @link_name
     @click.option("--source", "bootstrap", metavar="HOST:PORT", required=True, help="Source brokers, comma-separated.")
     @click.option("--login", metavar="NAME", default="", help="Login for the source, in each broker's link.login.dir.")
-    @click.option(
-        "--topics", metavar="REGEX", multiple=True, required=True, help="Copy topics whose whole name matches."
-    )
-    @click.option("--exclude-topics", metavar="REGEX", multiple=True, help="Leave out topics that match.")
-    @click.option("--groups", metavar="REGEX", multiple=True, help="Also follow groups that have no offsets yet.")
-    @click.option("--exclude-groups", metavar="REGEX", multiple=True, help="Copy no offsets of groups that match.")
+    @patterns_option("--topics", "Copy topics whose whole name matches.", is_required=True)
+    @patterns_option("--exclude-topics", "Leave out topics that match.")
+    @patterns_option("--groups", "Also follow groups that have no offsets yet.")
+    @patterns_option("--exclude-groups", "Copy no offsets of groups that match.")
     @click.option("--acls", is_flag=True, help="Copy the ACLs of these topics and groups, and of transactional ids.")
     @click.option(
         "--from",
