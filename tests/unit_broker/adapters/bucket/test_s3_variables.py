@@ -136,6 +136,15 @@ def test_a_variable_with_an_unusable_value_is_named(monkeypatch, variable, value
         open_bucket("s3://orders?endpoint=https://s3.test")
 
 
+@pytest.mark.parametrize("variable", ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
+@pytest.mark.parametrize("value", ["s3.test:9000", "user:secret@s3.test", '"http://s3.test"'])
+def test_an_endpoint_that_is_not_a_url_is_refused_without_its_text(monkeypatch, variable, value):
+    monkeypatch.setenv(variable, value)
+    with pytest.raises(BucketDenied, match=f"not a URL.*{variable},") as raised:
+        open_bucket("s3://orders")
+    assert "s3.test" not in str(raised.value)
+
+
 CA_SOURCES = ["caFile", "AWS_CA_BUNDLE", "REQUESTS_CA_BUNDLE", "SSL_CERT_FILE", "system"]
 
 

@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 
 from botocore import UNSIGNED
 from botocore.config import Config
+from botocore.exceptions import BotoCoreError
 from botocore.httpsession import get_cert_path
 from botocore.session import Session
 
@@ -61,9 +62,17 @@ def _with_endpoint(location: S3Location, session: Session) -> S3Location:
     `meta.endpoint_url` follows older rules, and names a different host for FIPS in us-east-1.
     """
     unsigned = Config(signature_version=UNSIGNED, **addressing(location))  # this client needs no credentials
-    client: Any = session.create_client(
-        "s3", region_name=location.region, endpoint_url=location.endpoint, config=unsigned
-    )
+    try:
+        client: Any = session.create_client(
+            "s3", region_name=location.region, endpoint_url=location.endpoint, config=unsigned
+        )
+    except BotoCoreError:
+        raise  # some are ValueErrors too, such as the one for an invalid region
+    except ValueError:  # its text has the URL, which may contain a password
+        raise BucketDenied(
+            "the S3 endpoint is not a URL such as http://host:port or https://host:port. It is the first of these: "
+            "endpoint in the bucket URI, AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, the AWS profile"
+        ) from None
     url = client.generate_presigned_url("get_object", Params={"Bucket": location.bucket, "Key": "k"})
     parts = urlsplit(url)
     path = parts.path.removesuffix("/k")
