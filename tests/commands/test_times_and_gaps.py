@@ -126,9 +126,14 @@ def test_resets_deletions_and_their_undos_do_not_count_a_gap(shell: Shell, broke
     produce(broker, "counted", ["new"] * 2)
     reset = ("group", "reset-offsets", "counting", "--topic", "counted", "--partition", 0, "--execute", "--to")
     assert "skips up to 5 records" in shell(*reset, "latest").out
+    assert "repeats up to 2." in shell(*reset, GAP_END - 10).out
+    assert "Lag: 2 records" in shell("group", "describe", "counting").out
+    assert shell(*reset, "latest").code == 0
     assert "repeats up to 5." in shell(*reset, "earliest").out
     assert shell(*reset, "latest").code == 0
     assert "reads up to 5 records that it has missed" in shell("group", "undo-reset", "counting").out
+    plan = shell("topic", "delete-records", "counted", "--all", "--dry-run").out
+    assert plan.split()[-2:] == [str(GAP_END + 1), "5"]
     assert "deleted up to 5 records in 1 partition" in shell("topic", "delete-records", "counted", "--all", "--yes").out
     assert "passed up to 5 removed records" in shell("topic", "undelete", "counted", "--dry-run").out
 

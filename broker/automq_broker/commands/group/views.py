@@ -216,7 +216,13 @@ def _partitions(
     leaders = _leaders(cluster, admin, {topic for topic, _ in (*offsets, *owners)})
     ends = _ends_of_served(cluster, admin, list(leaders))
     starts = _offsets(cluster, admin, list(ends), "earliest")
-    spans = [(key[0], offsets[key], ends[key]) for key in sorted(offsets) if key in ends]
+    # A reset can put an offset into the last part of a gap, so the span from the log's start counts too.
+    spans = [
+        (key[0], first, ends[key])
+        for key in sorted(offsets)
+        if key in ends
+        for first in (offsets[key], starts.get(key, 0))
+    ]
     gaps = {
         topic: gaps_between(cluster, admin, topic, (each[1:] for each in own))
         for topic, own in groupby(spans, key=itemgetter(0))

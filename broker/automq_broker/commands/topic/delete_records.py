@@ -73,7 +73,7 @@ def command(
     plan = _plan(cluster.with_deadline(), admin, name, wanted, before_offset, before)
     gaps = gaps_between(cluster.with_deadline(), admin, name, ((0, gone.stop) for gone in plan.values()))
     if not as_json:
-        _print_plan(name, plan)
+        _print_plan(name, plan, gaps)
         if plan and before is not None:
             echo(f"Records from {time_text(before)} on stay.")
     errors = {}
@@ -153,10 +153,14 @@ def _amount(plan: _Plan, gaps: Mapping[int, Gaps]) -> str:
     return f"up to {counted(records, 'record')} in {counted(len(plan), 'partition')}"
 
 
-def _print_plan(name: str, plan: _Plan) -> None:
+def _print_plan(name: str, plan: _Plan, gaps: Mapping[int, Gaps]) -> None:
     if plan:
-        rows = ((number, gone.start, gone.stop - 1) for number, gone in plan.items())
-        print_table(f"Records to delete from {name}", ("partition ", "first offset ", "last offset "), rows)
+        columns = ("partition ", "first offset ", "last offset ", "records at most ")
+        rows = (
+            (number, gone.start, gone.stop - 1, distance(gaps[number], gone.start, gone.stop))
+            for number, gone in plan.items()
+        )
+        print_table(f"Records to delete from {name}", columns, rows)
     else:
         echo(f"topic {name} has no such records")
 
