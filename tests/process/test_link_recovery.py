@@ -187,7 +187,9 @@ def test_two_clusters_swap_roles_fail_over_and_swap_back(sites):
     west.broker.kill()
     assert "add --accept-loss" in east.link("failover", "dr", "--all", code=1)
     assert not east.write(b"refused", timeout_ms=500)
-    assert "Failed over orders" in east.link("failover", "dr", "--all", "--accept-loss")
+    said = east.link("failover", "dr", "--all", "--accept-loss")
+    assert "Failed over orders" in said
+    assert said.count("after-gap") == 1
     assert east.write(b"5", b"6")
     assert east.read(as_group=True) == [b"5", b"6"]
     survivors = [b"1", b"2", b"3", b"4", b"5", b"6"]

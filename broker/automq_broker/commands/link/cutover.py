@@ -26,7 +26,6 @@ from automq_broker.commands.link.client import (
 from automq_broker.commands.link.definition import wanted_of
 from automq_broker.contract import admin
 from automq_broker.contract.admin import links as api
-from automq_broker.contract.offset_gaps import CONSUMER_ADVICE
 from automq_broker.kernel.errors import Refused
 
 _GRACE_S: Final = 30.0
@@ -189,9 +188,6 @@ def failover(client: LinkClient, name: str, selection: Mapping[str, Any], accept
             print_json(acted.model_dump(mode="json"))
         raise Refused("nothing was changed: add --accept-loss to fail over")
     finish(acted, as_json, f"Failed over {named(acted.topics)}.", "the failover is not complete")
-    if not as_json:
-        click.echo("Unless an upgrade is unfinished, new records skip the offsets that the source may have used.")
-        click.echo(CONSUMER_ADVICE)
 
 
 @click.command(
