@@ -179,7 +179,10 @@ class ClusterApi:
                 return None
             if self._link_token_file is not None and call in admin.LINK_CALLS:
                 return _link_refusal(self._link_token_file, request)
-            detail = "nothing can be changed: this broker has no automq.admin.token.file"
+            detail = (
+                "nothing can be changed: this broker has no automq.admin.token.file. "
+                "Restart it with that setting, and give commands the same file as --token-file"
+            )
             return problem(HTTPStatus.FORBIDDEN, detail, code=refusals.READ_ONLY)
         if self._token.admits(request.headers.get("authorization", "")):
             return None

@@ -304,6 +304,7 @@ def test_without_a_configured_token_the_api_is_read_only(world: MetaWorld) -> No
         status, answer = Caller(url, None).post("/v1/drain", {"node_id": 1})
         assert (status, answer["code"]) == (403, "ReadOnly")
         assert "automq.admin.token.file" in answer["detail"]
+        assert "--token-file" in answer["detail"]
 
 
 def test_a_starting_broker_asks_callers_to_retry(token_file: Path) -> None:
