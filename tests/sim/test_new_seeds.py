@@ -20,7 +20,7 @@ def seed_of_the_commit():
 
 
 @pytest.mark.parametrize(
-    ("workload", "brokers"), [("plain", 1), ("plain", 3), ("copies", 3), ("copies transactions", 3)]
+    ("workload", "brokers"), [("plain", 1), ("plain", 3), ("copies", 3), ("copies transactions", 3), ("undos", 3)]
 )
 def test_the_seed_of_this_commit_keeps_all_invariants(workload, brokers):
     (outcome,) = run_many([seed_of_the_commit()], 0.5, jobs=1, brokers=brokers, workload=workload)

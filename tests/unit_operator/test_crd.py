@@ -66,7 +66,7 @@ def test_broker_settings_may_be_numbers_booleans_and_lists() -> None:
 
 
 def test_scale_is_served_with_a_selector_that_is_a_string_and_replicas_that_are_always_there() -> None:
-    version = definition()["spec"]["versions"][0]
+    version = definition()["spec"]["versions"][-1]
     scale = version["subresources"]["scale"]
     assert scale["specReplicasPath"] == ".spec.brokers.replicas"
     assert schema()["properties"]["status"]["properties"]["selector"]["type"] == "string"

@@ -240,6 +240,7 @@ PARTS: dict[str, list[Step]] = {
         read_all("console removed-records", body=_WIDE),
         change_all("console undelete-records", body=_WIDE),
         _remove_records,
+        read_all("automq topic missed wide"),
         change_all("automq topic undelete wide"),
         change_all("automq topic delete-records wide --all --yes"),
     ],

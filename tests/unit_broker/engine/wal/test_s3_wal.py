@@ -104,7 +104,7 @@ def test_an_idle_broker_costs_a_request_in_five_seconds():
             await life.start()
             await topic(life)
             await appending(life)
-            await asyncio.sleep(10)
+            await asyncio.sleep(310)  # past the one full sweep that follows a start
             before = life.bucket.requests.total()
             await asyncio.sleep(600)
             controller = 600 / 3
