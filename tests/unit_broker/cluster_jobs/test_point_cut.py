@@ -268,3 +268,24 @@ async def test_a_partition_that_waits_for_its_broker_after_a_rescue_fails_the_po
         brokers.nodes[1].running.engine.metadata.state.replay(record)
     with pytest.raises(CutFailed, match="broker 9 has not started since the rescue"):
         await brokers.take()
+
+
+@with_brokers
+async def test_an_upload_of_later_offsets_during_the_hold_fails_the_point(brokers: Brokers) -> None:
+    async def upload_everything() -> None:
+        await brokers.append(OFFSETS_TOPIC)
+        await brokers.nodes[2].running.engine.uploader.upload_all()
+
+    with pytest.raises(CutFailed, match="broker 2: it had to upload group offsets early"):
+        await brokers.take(upload_everything)
+
+
+@with_brokers
+async def test_a_transaction_coordinator_that_starts_during_the_hold_fails_the_point(brokers: Brokers) -> None:
+    async def add_coordinator() -> None:
+        await brokers.cluster.assign([brokers.streams[TRANSACTIONS_TOPIC]], 1)
+        await brokers.nodes[1].serves([brokers.streams[TRANSACTIONS_TOPIC]])
+        await asyncio.sleep(1)
+
+    with pytest.raises(CutFailed, match="broker 1: a transaction coordinator moved or was reloaded"):
+        await brokers.take(add_coordinator)

@@ -217,3 +217,12 @@ def test_store_is_asked_only_while_the_clocks_differ_and_that_is_logged(caplog):
     with caplog.at_level(logging.INFO, "automq.clock"):
         play(scenario, has_clock=True)
     assert [each.levelname for each in caplog.records if each.name == "automq.clock"] == ["WARNING", "INFO"]
+
+
+def test_nothing_is_old_enough_to_delete_before_the_clock_is_loaded() -> None:
+    async def scenario() -> None:
+        machine = Machine(has_clock=True)
+        machine.set_error(WEEK)
+        assert ClusterClock(machine.local).deletion_ms() == 0
+
+    run_virtual(scenario())

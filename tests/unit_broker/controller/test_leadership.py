@@ -9,7 +9,7 @@ from uuid import UUID
 import pytest
 from automq_broker.controller.config import ELECTION_S, ControllerConfig, Role
 from automq_broker.controller.log.head_store import HeadStore
-from automq_broker.kernel.errors import NotMine, Refused, Retry
+from automq_broker.kernel.errors import Corrupt, NotMine, Refused, Retry
 from automq_broker.metadata.commands import AllocateProducerIds
 from automq_broker.offline.rebuild import watch_head
 from automq_broker.offline.survey import SeenHead
@@ -316,5 +316,43 @@ def test_two_nodes_take_over_from_each_other_and_agree_in_the_end():
         world.check_chain()
         again = await world.started(4, wal=cluster_id)
         assert state_as_data(again.state) == state_as_data(controls[-1].state)
+
+    run_virtual(scenario())
+
+
+def test_a_broker_whose_data_directory_names_a_cluster_creates_none_and_joins_no_other():
+    async def scenario():
+        world = ControlWorld()
+        with pytest.raises(Refused, match="belongs to cluster ours, but the bucket prefix holds no cluster"):
+            await world.process(remembered_cluster_id="ours").start()
+        assert not world.history
+        first = await world.started()
+        with pytest.raises(Refused, match=f"belongs to cluster ours, but .* holds cluster {first.state.cluster_id}"):
+            await world.process(1, remembered_cluster_id="ours").start()
+        assert {head.controller.node_id for head in world.heads()} == {0}
+
+    run_virtual(scenario())
+
+
+def test_a_process_that_is_no_candidate_creates_no_cluster():
+    async def scenario():
+        world = ControlWorld()
+        with pytest.raises(Refused, match="holds no cluster"):
+            await world.process(is_candidate=False).start()
+        assert not world.history
+
+    run_virtual(scenario())
+
+
+def test_a_candidate_does_not_create_a_new_cluster_when_the_head_is_deleted():
+    async def scenario():
+        world = ControlWorld()
+        kill(await world.started())
+        starting = asyncio.create_task(world.started(1))
+        await asyncio.sleep(1)
+        del world.store.objects["meta/head"]
+        with pytest.raises(Corrupt, match="deleted by someone else"):
+            await starting
+        assert world.keys() == []
 
     run_virtual(scenario())

@@ -27,3 +27,8 @@ def test_a_writing_broker_always_looks_alive_and_keeps_to_the_stores_limit(limit
     run_virtual(scenario())
     assert bucket.errors["too_soon"] <= 1
     assert bucket.requests["put"] >= writes_min
+
+
+@pytest.mark.parametrize("faults", [Faults(outage=True), Faults(latency_s=(60, 60))], ids=["outage", "slow"])
+def test_a_broker_whose_mark_cannot_be_read_is_not_taken_for_dead(faults):
+    assert run_virtual(may_be_alive(MemoryBucket(faults=faults), 1))

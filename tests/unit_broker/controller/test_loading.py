@@ -1,6 +1,7 @@
 """Tests of deltas and snapshots: writing, loading, garbage collection, and crashes between any two steps."""
 
 import asyncio
+from dataclasses import replace
 from random import Random
 from uuid import UUID
 
@@ -350,5 +351,15 @@ def test_a_delta_is_read_without_a_loop_iteration_per_commit():
         world, _ = await filled(ControllerConfig(inline_bytes_max=8000), commits=100)
         head = world.heads()[-1]
         assert await turns_of(first_unreadable(patient(world), head)) <= 5 * len(head.deltas)
+
+    run_virtual(scenario())
+
+
+def test_a_head_that_is_older_than_its_deltas_is_not_loaded():
+    async def scenario():
+        world, _ = await filled(ControllerConfig(inline_bytes_max=700))
+        head = replace(world.heads()[-1], seq=2, inline=b"")
+        with pytest.raises(Corrupt, match="its head only to 2"):
+            await load_state(patient(world), head, SMALL)
 
     run_virtual(scenario())

@@ -216,3 +216,54 @@ def test_a_broker_that_was_taken_over_whole_leaves_no_pairing(world):
     assert world.state.nodes[LEADER].status is NodeStatus.STOPPED
     assert copies.pairing_of(world.state, world.state.nodes[LEADER]) is None
     assert copies.is_taken(world.state, LEADER, COPIED), "no process has read its disk"
+
+
+def test_a_repeat_of_a_committed_choice_succeeds_although_the_follower_has_failed_since(world):
+    fence(world, FOLLOWER)
+    assert world.state.decide(choice(world, 1, FOLLOWER)).records == ()
+
+
+def test_a_leader_cannot_replace_the_follower_of_its_former_process_before_it_has_confirmed_its_wal(world):
+    command = takeover(world)
+    world.register(LEADER, rack="a")
+    with pytest.raises(NotMine, match="has not confirmed"):
+        world.do(choice(world, 2, OTHER))
+    world.do(command)
+    assert world.state.streams[COPIED].committed_end == 15
+
+
+@pytest.mark.parametrize("fault", [fence, MetaWorld.start], ids=["fenced", "restarted"])
+def test_a_follower_that_has_failed_since_it_was_chosen_is_not_recorded(world, fault):
+    late = choice(world, 2, OTHER, has_waited=True)
+    fault(world, OTHER)
+    with pytest.raises(NotMine, match="does not serve"):
+        world.do(late)
+    assert copies.follower_of(world.state, world.state.nodes[LEADER]).node_id == FOLLOWER
+
+
+def test_a_grant_that_arrives_after_the_leader_has_returned_allows_no_takeover(world):
+    fence(world, LEADER)
+    late = copies.grant_for(world.state, world.state.nodes[LEADER])
+    world.do(commands.UnfenceNode(node_id=LEADER, broker_epoch=world.epochs[LEADER]))
+    world.do(late)
+    with pytest.raises(Retry):
+        world.do(takeover(world))
+
+
+@pytest.mark.parametrize(
+    ("fenced", "number"),
+    [((FOLLOWER,), 1), ((LEADER,), 1), ((LEADER, FOLLOWER), 0)],
+    ids=["the leader serves", "the follower serves", "an earlier pairing"],
+)
+def test_a_saved_copy_is_inherited_only_for_the_valid_pairing_of_two_brokers_that_do_not_serve(world, fenced, number):
+    world.do(FEATURE_LEVELS.command({"durability.version": 3}))
+    heir = {"node_id": OTHER, "broker_epoch": world.epochs[OTHER]}
+    inherit = copies.InheritCopy(**heir, leader_id=LEADER, leader_epoch=world.epochs[LEADER], number=number)
+    for node_id in fenced:
+        fence(world, node_id)
+    with pytest.raises(NotMine, match="needs no other follower"):
+        world.do(inherit)
+    for node_id in {LEADER, FOLLOWER} - set(fenced):
+        fence(world, node_id)
+    world.do(replace(inherit, number=1))
+    assert copies.follower_of(world.state, world.state.nodes[LEADER]).node_id == OTHER

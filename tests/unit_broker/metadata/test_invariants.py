@@ -6,6 +6,7 @@ from uuid import UUID
 import pytest
 from automq_broker.kernel.errors import Bug
 from automq_broker.kernel.steps import finish
+from automq_broker.metadata.commands import AdvanceStart
 from automq_broker.metadata.invariants import check_draft, findings
 from automq_broker.metadata.rows import BlockRow, NodeStatus
 from automq_broker.metadata.tables import pack_object, unpack_object
@@ -138,7 +139,18 @@ def range_of_no_object(state):
     del state.object_entries[1]
 
 
+def empty_range(state):
+    stream = state.streams.own(1)
+    stream.committed_end = stream.ends[-1] = 20
+
+
+def object_id_beyond_counter(state):
+    state.object_entries[state.next_object_id] = state.object_entries[1]
+
+
 BREAKS = [
+    (empty_range, "no range is empty"),
+    (object_id_beyond_counter, "ids are below their counter"),
     (close_wrongly, "a closed stream has no owner"),
     (unknown_owner, "an open stream has one owner, a known node"),
     (opened_by_a_later_epoch, "an open stream was opened at an epoch of its owner"),
@@ -202,6 +214,25 @@ def test_what_must_never_fall_is_compared_with_the_state_below():
         setattr(draft, name, -1)
         with pytest.raises(Bug):
             finish(check_draft(world.state, draft))
+
+
+@pytest.mark.parametrize("name", ["last_epoch", "next_object_id", "next_producer_id", "next_stream_id"])
+def test_a_draft_that_would_give_out_a_number_again_is_not_committed(name):
+    world = busy_world()
+    setattr(world.state, name, 100)
+    draft = world.state.draft()
+    setattr(draft, name, 99)
+    with pytest.raises(Bug, match="counters never fall"):
+        finish(check_draft(world.state, draft))
+
+
+def test_a_draft_that_brings_deleted_records_back_is_not_committed():
+    world = busy_world()
+    world.do(AdvanceStart(stream_id=1, start_offset=5, now_ms=1))
+    draft = world.state.draft()
+    draft.streams.own(1).start_offset = 4
+    with pytest.raises(Bug, match="starts and committed ends never fall"):
+        finish(check_draft(world.state, draft))
 
 
 def test_a_stream_or_node_that_goes_back_is_noticed():

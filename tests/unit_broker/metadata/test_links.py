@@ -131,3 +131,56 @@ def test_a_group_is_followed_until_it_has_moved():
     assert links.moved_groups(world.state, "old") == {}
     world.do(links.moving_groups("old", ["app"], 7))
     assert links.moved_groups(world.state, "old") == {"app": 7}
+
+
+def test_a_swap_does_not_replace_a_copy():
+    world = World()
+    deleted = world.topic("deleted")
+    world.do(DeleteTopic(topic_id=deleted.topic_id, now_ms=1))
+    swap = trash.RestoreTopic(
+        topic_id=deleted.topic_id, name="orders", new_topic_id=UUID(int=999), swaps=True, now_ms=2
+    )
+    with pytest.raises(ClientFault, match="cannot be swapped"):
+        world.do(swap)
+    assert world.row.state == "following"
+
+
+def linking_orders(world, link):
+    new = links.NewLinkedTopic(
+        name="orders", topic_id=world.state.topic("orders").topic_id, partitions=2, configs={"retention.ms": "-1"}
+    )
+    return links.LinkTopics(link=link, topics=(new,), now_ms=5)
+
+
+def test_a_repeated_command_does_not_make_a_draining_topic_follow_again():
+    world = World()
+    world.do(world.changing(TopicState.DRAINING))
+    before = world.row
+    world.do(linking_orders(world, "old"))
+    assert world.row == before
+
+
+@pytest.mark.parametrize(("link", "reason"), [("second", "belongs to link old"), ("deleted", "there is no link")])
+def test_a_copy_is_not_given_to_another_link(link, reason):
+    world = World()
+    world.do(links.PutLink(link=replace(OLD, name="second")))
+    with pytest.raises(Refused, match=reason):
+        world.do(linking_orders(world, link))
+    assert world.row.link == "old"
+
+
+def test_an_internal_topic_does_not_become_a_copy():
+    world = World()
+    with pytest.raises(Refused, match="cannot be linked"):
+        world.link("__consumer_offsets")
+    assert not replace(OLD, topics=(".*",)).covers_topic("__consumer_offsets")
+
+
+def test_a_late_change_of_a_deleted_copy_does_not_mark_a_new_topic_with_its_name():
+    world = World()
+    late = world.changing(TopicState.PAUSED)
+    world.do(DeleteTopic(topic_id=world.state.topic("orders").topic_id, now_ms=6))
+    world.topic("orders")
+    with pytest.raises(NotMine, match="no linked topic"):
+        world.do(late)
+    assert world.row is None

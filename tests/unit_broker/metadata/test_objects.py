@@ -304,3 +304,15 @@ def test_a_live_object_is_never_forgotten():
     world.do(ForgetObjects(object_ids=(row.object_id,)))
     assert world.state.deleting == {}
     assert world.state.object_or_deleting(row.object_id) is None
+
+
+def test_a_replacement_with_the_id_of_another_object_is_not_taken_for_a_repeat():
+    world = MetaWorld(nodes=1)
+    world.topic("t")
+    world.open(1)
+    first = world.append(1)
+    second = world.append(1)
+    merged = object_of(world.state, 0, second.object_id, (1, 0, 20))
+    with pytest.raises(NotMine, match="other content"):
+        replace_objects(world, (first, second), merged)
+    assert set(world.state.objects) == {first.object_id, second.object_id}

@@ -158,3 +158,11 @@ def test_the_stored_point_keeps_its_format_and_detects_any_damage():
                 decode_point(damaged)
     assert parse_point_key(point_key(2, 3)) == (2, 3)
     assert point_key(2, 3) == "points/00000000000000000002-00000000000000000003"
+
+
+def test_a_repeated_request_adds_no_second_point(world):
+    command = AddPoint(request_id=UUID(int=1), now_ms=0, keep_ms=1000)
+    world.do(command)
+    before = state_as_data(reloaded(world.state))
+    world.do(command)
+    assert state_as_data(world.state) == before

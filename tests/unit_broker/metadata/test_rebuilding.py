@@ -4,9 +4,11 @@ from dataclasses import replace
 from uuid import UUID
 
 import pytest
+from automq_broker.metadata import hidden
 from automq_broker.metadata.commands import TakeOverNode
 from automq_broker.metadata.control import reassignment
 from automq_broker.metadata.invariants import findings
+from automq_broker.metadata.keyspaces import HidingStep
 from automq_broker.metadata.rebuild import build_state
 from automq_broker.metadata.rows import StreamStatus
 from fakes.metadata.meta_world import CLUSTER_ID, MetaWorld
@@ -18,7 +20,7 @@ def rows_of(world):
     return topics, streams, list(world.state.objects.values())
 
 
-def rebuilt(topics, streams, objects):
+def rebuilt(topics, streams, objects, keeps=None):
     return build_state(
         CLUSTER_ID,
         topics=topics,
@@ -28,6 +30,7 @@ def rebuilt(topics, streams, objects):
         next_stream_id=50,
         next_object_id=60,
         next_producer_id=70,
+        keeps=keeps,
     )
 
 
@@ -99,3 +102,19 @@ def test_a_broker_that_comes_with_an_empty_log_after_a_rescue_holds_nothing_back
     world.state = rebuilt(*rows_of(world))
     world.register(0)
     assert world.state.open_streams_of(0) == []
+
+
+@pytest.mark.parametrize(
+    ("offsets", "fitted"),
+    [((10, 20), [10, 20]), ((10, 40, 50), [10, 30]), ((0,), [])],
+    ids=["within the stream", "beyond its end", "at its start"],
+)
+def test_a_rescue_keeps_records_hidden_but_hides_none_that_are_written_later(offsets, fitted):
+    world = closed_world()
+    keyspace = hidden.keyspace_of(world.state.stored_topics[world.state.topic("a.b").topic_id])
+    steps = tuple(HidingStep(offset=offset, since_ms=offset, until_ms=1000) for offset in offsets)
+    lost_stream_id = 3
+    world.state.replay(keyspace.record({1: steps, lost_stream_id: steps}))
+    state = rebuilt(*rows_of(world), keeps=world.state)
+    assert [step.offset for step in hidden.steps_of(state, state.streams[1])] == fitted
+    assert keyspace.get(state, lost_stream_id) is None

@@ -290,3 +290,13 @@ def test_swap_keeps_each_partitions_leader(world):
     filled(world, owners=(leader, leader))
     world.do(restoring(topic, swaps=True))
     assert [row.owner for row in world.state.topic("orders").partitions] == [leader, leader]
+
+
+def test_restore_under_another_name_does_not_take_the_id_of_another_topic(world):
+    topic = filled(world)
+    other = filled(world, "other")
+    delete(world, topic)
+    settle(world, topic)
+    for topic_id in (other.topic_id, UUID(int=0)):
+        assert refusal(world, restoring(topic, "renamed", new_topic_id=topic_id)).code == ErrorCode.INVALID_REQUEST
+    assert world.state.topic_by_id(other.topic_id).name == "other"

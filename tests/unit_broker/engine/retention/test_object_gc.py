@@ -338,3 +338,18 @@ def test_orphans_that_the_store_keeps_do_not_count_as_deleted(monkeypatch: pytes
             assert (len(plan.orphans), len(plan.delete), sweeper.orphans_total) == (3, 2, 2)
 
     run_virtual(scenario())
+
+
+def test_an_erasure_deletes_nothing_after_its_controller_has_stopped() -> None:
+    async def scenario() -> None:
+        async with World().life(config=CONFIG_OF_AN_HOUR) as life:
+            committed = await with_orphans(life, 0)
+            await delete_without_trash(life.control, topic_id=uuid.UUID(int=1), now_ms=LoopClock().now_ms())
+            assert life.control.state.deleting
+            erasing = asyncio.create_task(life.running.engine.sweeper.erase(list(life.control.state.deleting), ()))
+            await life.control.stop()
+            with pytest.raises(NotMine, match="the controller changed"):
+                await erasing
+            assert set(life.bucket.store.keys("data/")) == committed
+
+    run_virtual(scenario())

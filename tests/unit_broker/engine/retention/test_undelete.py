@@ -12,7 +12,7 @@ from automq_broker.metadata import hidden
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic, SetConfigs
 from automq_broker.metadata.keyspaces import FEATURE_LEVELS, RETENTION_DEFAULTS
 from automq_broker.metadata.rows import ResourceType
-from automq_broker.metadata.trash import PurgeTopic
+from automq_broker.metadata.trash import PurgeTopic, ReleaseHold
 from automq_broker.wire.codes import ErrorCode
 from fakes.engine.engine_world import DEFAULT_CONFIGS, ENGINE_CONFIG, World
 from fakes.virtual_time import LoopClock, run_virtual
@@ -270,3 +270,34 @@ def test_the_advice_has_the_loosest_former_values_and_counts_other_brokers_defau
         assert changes.tightening_anywhere(state.topic("t")) is None
         await life.control.submit(RETENTION_DEFAULTS.command({"1": '{"retention.ms":"5"}'}))
         assert changes.tightening_anywhere(state.topic("t")).values == {"retention.ms": "604800000"}
+
+
+def test_retention_does_not_remove_undeleted_records_again_until_their_hold_is_released():
+    @play()
+    async def scenario(life):
+        partition = await filled(life, ages_s=(HOUR_S, 0))
+        enforcer = life.running.engine.retention
+        await configure(life, retention_ms="600000")
+        await enforcer.run_once()
+        assert starts(life, partition) == (0, 1)
+        now_ms = LoopClock().now_ms()
+        await life.control.submit(
+            hidden.UndeleteRecords(topic_id=partition.topic_id, since_ms=0, sets_hold=True, now_ms=now_ms)
+        )
+        await enforcer.run_once()
+        assert starts(life, partition) == (0, 0)
+        await life.control.submit(ReleaseHold(topic_id=partition.topic_id))
+        await enforcer.run_once()
+        assert starts(life, partition) == (0, 1)
+
+
+def test_an_undeletion_wins_over_an_expiry_that_is_on_its_way():
+    @play()
+    async def scenario(life):
+        partition = await filled(life)
+        await delete_records(life, partition, 2)
+        undeleting = asyncio.create_task(undelete(life, partition))
+        await asyncio.sleep(0)
+        await life.running.engine.hidden_records.expire_below(partition, 2)
+        await undeleting
+        assert starts(life, partition) == (0, 0)

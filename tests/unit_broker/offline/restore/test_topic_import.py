@@ -18,7 +18,7 @@ from automq_broker.contract.trash import HOLD_CONFIG, PROTECTION_CONFIG
 from automq_broker.engine.txn_index.index import AbortedTransactions
 from automq_broker.kernel.errors import ClientFault, Corrupt, NotMine, Refused
 from automq_broker.log.transactions import Aborted
-from automq_broker.metadata import durability, hidden, imports, keyspaces, offset_gaps
+from automq_broker.metadata import durability, features, hidden, imports, keyspaces, offset_gaps
 from automq_broker.metadata.commands import CreateTopic, DeleteTopic, RetireBlock
 from automq_broker.metadata.default_replicas import default_min_insync
 from automq_broker.metadata.internal_topics import TRANSACTIONS_TOPIC
@@ -40,6 +40,7 @@ from automq_broker.offline.topic_import.run import Importer
 from fakes.engine.engine_world import World
 from fakes.engine.moves_world import in_cluster, one_batch
 from fakes.metadata.import_calls import NoSettings, send_to
+from fakes.metadata.meta_world import MetaWorld, object_of
 from fakes.virtual_time import LoopClock, run_virtual
 from unit_broker.offline.point_support import take_point
 from unit_broker.offline.rescue.holes_support import rescued
@@ -372,6 +373,26 @@ def test_the_controller_refuses_objects_that_would_break_a_log():
             AddToImportRequest(topic_id=topic.topic_id, starts=((own, 1),) * (ROWS_MAX + 1))
 
     with_broker(scenario)
+
+
+def test_the_controller_refuses_an_import_that_would_overwrite_a_topic_or_an_object():
+    world = MetaWorld(nodes=1)
+    world.state.replay(features.of_new_cluster())
+    begin = partial(imports.BeginImport, name="t", origin="o", partitions=1, configs={}, replication_factor=1, now_ms=1)
+    with pytest.raises(ClientFault, match="is taken"):
+        world.do(begin(topic_id=world.topic("other").topic_id))
+    topic_id = uuid.UUID(int=1)
+    object_id = world.do(begin(topic_id=topic_id)).first
+    (stream_id,) = imports.find(world.state, "t", "o").streams
+    add = partial(imports.AddToImport, topic_id=topic_id, now_ms=1)
+    world.do(add(epochs=(stream_id, 0, 0)))
+    first = object_of(world.state, 0, object_id, (stream_id, 0, 10))
+    second = object_of(world.state, 0, object_id, (stream_id, 10, 20))
+    with pytest.raises(ClientFault, match="added twice"):
+        world.do(add(objects=(first, second)))
+    with pytest.raises(ClientFault, match="then objects"):
+        world.do(add(objects=(first,), gaps=(stream_id, 10, 20)))
+    assert not world.state.objects
 
 
 def test_ranges_of_one_object_stay_together_behind_younger_compacted_objects():
