@@ -152,7 +152,9 @@ def stamp_crc(buffer: bytearray | memoryview) -> None:
     _UINT32.pack_into(view, _CRC_AT, crc32c(view[CHECKED_FROM:]))
 
 
-def empty_batch(base_offset: int, count: int, leader_epoch: int, timestamp_ms: int) -> bytes:
+def empty_batch(
+    base_offset: int, count: int, leader_epoch: int, timestamp_ms: int, *, base_sequence: int = -1
+) -> bytes:
     """Build a batch that covers `count` offsets (1 to 2^31) and has no records, like those that Kafka's compaction leaves.
 
     Clients skip such a batch. Source: Kafka's DefaultRecordBatch.writeEmptyHeader.
@@ -171,7 +173,7 @@ def empty_batch(base_offset: int, count: int, leader_epoch: int, timestamp_ms: i
                 max_timestamp=timestamp_ms,
                 producer_id=-1,
                 producer_epoch=-1,
-                base_sequence=-1,
+                base_sequence=base_sequence,
                 records_count=0,
             )
         )

@@ -34,6 +34,10 @@ _LATE_COMMITS: Final = (
     "these groups have committed at the source since they moved, so they read records twice. Stop their consumers in "
     "both clusters and run `automq link move-group`, which takes the higher offsets"
 )
+_HIDDEN_MISSED: Final = (
+    "the source hid records before they were copied, so the copy has deleted all earlier ones. Only the source can "
+    "undelete them. Do that and run `automq link recopy`, or purge them at the source"
+)
 _DESELECTED: Final = (
     "the link now excludes these groups, so any offsets that it copied are stale, and they would read records "
     "twice here. Remove the exclusion before they move"
@@ -63,6 +67,8 @@ def stalls(context: Context, link: Link, topics: Sequence[Linked], measured: Mea
                 recopy = shell_command("automq link recopy", link.name, each.name)
                 message = f"the copy lacks the source's oldest {lag.lacking} offsets. If this lasts, run `{recopy}`"
                 found.append(problem(each.name, "StartDiffers", message))
+            elif each.name in measured.missed_hidden:
+                found.append(problem(each.name, "HiddenRecordsMissed", _HIDDEN_MISSED))
             if lag.forwarding_error:
                 found.append(problem(each.name, "ForwardingFailed", lag.forwarding_error))
     return found

@@ -101,6 +101,8 @@ class Measurement:
     source: SourceMetadata | None = None
     lags: dict[str, TopicLag] = field(default_factory=dict)
     strays: dict[str, int] = field(default_factory=dict)
+    missed_hidden: set[str] = field(default_factory=set)
+    """The topics whose source can still undelete records that the copy has lost to a gap."""
     groups: GroupReport = field(default_factory=GroupReport)
     unlinked: list[LinkProblem] = field(default_factory=list)
     """The selected topics that are not linked, with the reason `Pending` if nothing prevents it."""
@@ -232,8 +234,24 @@ class Monitor:
         for partition in watched:
             cut = max(0, rows[partition.topic].cut_offset(partition.partition))
             result.strays[partition.topic] += max(0, ends[partition].offset - cut)
+        if metadata.is_automq:
+            result.missed_hidden = await self._find_missed_hidden(link, present)
         await self._find_unlinked(link, metadata, result)
         return starts, ends
+
+    async def _find_missed_hidden(self, link: Link, topics: Sequence[Linked]) -> set[str]:
+        """COST: the source is asked only about topics with a gap."""
+        state = self._context.metadata.state
+        gap_ends = {
+            TopicPartition(each.name, index): gap.end
+            for each in topics
+            if each.row.state is not TopicState.PROMOTED
+            for index, gap in links.gaps(state, link, each.topic).items()
+        }
+        if not gap_ends:
+            return set()
+        undeletable = await self._context.leaders.source_of(link).undeletable_starts({key.topic for key in gap_ends})
+        return {key.topic for key, start in undeletable.items() if start < gap_ends.get(key, 0)}
 
     async def _find_unlinked(self, link: Link, metadata: SourceMetadata, result: Measurement) -> None:
         new, result.unlinked = discover(self._context.metadata.state, link, metadata)

@@ -10,11 +10,12 @@ from functools import partial
 from typing import Final
 
 from automq_broker.engine.engine import Engine
+from automq_broker.engine.partition import Partition
 from automq_broker.engine.produce.appender import RECORD_OVERHEAD_BYTES
 from automq_broker.kernel.errors import ClientFault
 from automq_broker.kernel.ids import Offset
 from automq_broker.link.replication.follower import Follower
-from automq_broker.link.rules.batches import CopyFailed, confirms, fillers, whole_batches
+from automq_broker.link.rules.batches import CopyFailed, confirms, fillers, is_skipped_filler, whole_batches
 from automq_broker.link.rules.schedule import seconds_until_deleted
 from automq_broker.link.source import Fetched
 from automq_broker.metadata.links import Reason, is_deleted_by_retention
@@ -47,12 +48,14 @@ class Copier:
         self._reads = asyncio.Semaphore(_READS_AT_ONCE)
 
     async def prepare(self, follower: Follower) -> None:
-        """Load the partition's producer state and find its last batch. Retries until the partition closes."""
+        """Load the partition's producer state, and find where its copy begins and ends. Retries until it closes."""
         while follower.partition.is_open:
             try:
                 async with self._reads:
                     await self._engine.producers.load(follower.partition)
                     follower.last = await self._last_batch(follower)
+                    if not follower.was_caught_up:
+                        await self._find_beginning(follower)
             except ClientFault as fault:
                 follower.stall(f"the copy cannot be read: {fault}", self._clock.monotonic())
                 await follower.backoff.wait()
@@ -66,12 +69,25 @@ class Copier:
         await self._engine.appender.wait_durable(is_copied=partition.is_copied)
         end = partition.log.high_watermark
         while end > partition.log.start_offset:
-            segments = await partition.read(Offset(end - 1), 1)
-            _, header = next(iter_headers(b"".join(segments)))
+            header = await _header_at(partition, Offset(end - 1))
             if header.records_count:
                 return header
             end = Offset(header.base_offset)
         return None
+
+    async def _find_beginning(self, follower: Follower) -> None:
+        """Set `lowest_start` past the skipped offsets that an earlier leader has filled and not yet deleted.
+
+        SAFETY: the source's start does not show them, because an undeletion may have lowered it since.
+        """
+        partition = follower.partition
+        offset = partition.log.start_offset
+        while offset < partition.log.high_watermark:
+            header = await _header_at(partition, offset)
+            if not is_skipped_filler(header):
+                return
+            offset = Offset(header.last_offset + 1)
+            follower.lowest_start = max(follower.lowest_start, offset)
 
     async def copy(self, follower: Follower, fetched: Fetched) -> None:
         """Append one partition's part of a fetch response. Raises CopyFailed; the batches before the fault are kept."""
@@ -166,6 +182,8 @@ class Copier:
         room = min(end, follower.gap_end) - log.end_offset
         for producer_id in _likely_ended(follower, fetched)[:room] if room > 0 else ():
             await self._append(follower, *follower.abort_marker(producer_id, now_ms, fences=False), generation, now_ms)
+        for header, batch in fillers(log.end_offset, min(end, follower.lowest_start), is_skipped=True):
+            await self._append(follower, header, batch, generation, now_ms)
         for header, batch in fillers(log.end_offset, end):
             await self._append(follower, header, batch, generation, now_ms)
 
@@ -210,6 +228,12 @@ class Copier:
                 raise _Interrupted
             if self._try_append(follower, header, batch, now_ms):
                 return
+
+
+async def _header_at(partition: Partition, offset: Offset) -> BatchHeader:
+    segments = await partition.read(offset, 1)
+    _, header = next(iter_headers(b"".join(segments)))
+    return header
 
 
 def _likely_ended(follower: Follower, fetched: Fetched) -> list[int]:

@@ -63,7 +63,7 @@ class Follower:
     is_source_automq: bool = False
     """Whether the source is a cluster of this broker, which can hide records and skip offsets."""
     lowest_start: int = 0
-    """The offset at which the copy began under this leader, or the end of its latest gap. No undeletion reaches below it."""
+    """The offset at which the copy began, or the end of its latest gap. No undeletion reaches below it."""
     gap_end: int = 0
     """The end of the latest gap in the metadata. No offset below it is copied, and the log's start moves there."""
     check_below: int = NOTHING_TO_CHECK

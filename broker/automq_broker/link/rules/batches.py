@@ -32,6 +32,9 @@ FILLER_OFFSETS_MAX: Final = (1 << 31) - 1
 GAP_MAX: Final = 1 << 48
 """The largest gap that is filled, which takes 131 072 empty batches."""
 
+_SKIPPED_SEQUENCE: Final = 0
+"""The base sequence that marks a filler of skipped offsets. Readers ignore that field in a batch without a producer."""
+
 _START: Final = Struct(">qi4xb")
 """The offset, length and magic byte, which have the same position in all message formats."""
 
@@ -80,13 +83,23 @@ def whole_batches(records: memoryview, *, is_compacted: bool) -> Iterator[tuple[
         position += size
 
 
-def fillers(start: int, end: int) -> Iterator[tuple[BatchHeader, bytes]]:
-    """Yield the empty batches that cover the offsets [start, end). Raises CopyFailed for a gap above GAP_MAX."""
+def fillers(start: int, end: int, *, is_skipped: bool = False) -> Iterator[tuple[BatchHeader, bytes]]:
+    """Yield the empty batches that cover the offsets [start, end). Raises CopyFailed for a gap above GAP_MAX.
+
+    With `is_skipped`, the source may have records there that the copy lacks. See `is_skipped_filler`.
+    """
     if end - start > GAP_MAX:
         raise _corrupt(end, f"follows a gap of more than {GAP_MAX} offsets")
+    base_sequence = _SKIPPED_SEQUENCE if is_skipped else -1
     for base_offset in range(start, end, FILLER_OFFSETS_MAX):
-        batch = empty_batch(base_offset, min(FILLER_OFFSETS_MAX, end - base_offset), -1, NO_TIMESTAMP)
+        count = min(FILLER_OFFSETS_MAX, end - base_offset)
+        batch = empty_batch(base_offset, count, -1, NO_TIMESTAMP, base_sequence=base_sequence)
         yield read_batch_header(batch), batch
+
+
+def is_skipped_filler(header: BatchHeader) -> bool:
+    """Whether a batch stands for offsets that were never copied, rather than for offsets that are empty at the source."""
+    return not header.records_count and header.producer_id == -1 and header.base_sequence == _SKIPPED_SEQUENCE
 
 
 def abort_marker(

@@ -8,6 +8,7 @@ from automq_broker.contract import durability
 from automq_broker.contract.admin import links as api
 from automq_broker.contract.trash import RETENTION_CONFIG
 from automq_broker.kernel.errors import NotMine
+from automq_broker.link.replication import upkeep
 from automq_broker.link.replication.starts import COMPARISON_S
 from automq_broker.link.source import SourceUnavailable
 from automq_broker.metadata import hidden, keyspaces
@@ -139,11 +140,54 @@ def test_a_copy_that_cannot_follow_an_undeletion_is_stalled(cause):
         await world.hide_before(start)
         if cause == "purged here":
             await world.cluster.control.submit(hidden.PurgeHidden(topic_id=world.topic.topic_id, now_ms=0))
-        assert await world.stalled() == []
+        assert await world.stalled() == ([("t", "HiddenRecordsMissed")] if cause == "gap" else [])
         world.log.undelete()
         await asyncio.sleep(SETTLED_S)
         assert (world.copy.start_offset, await world.stalled()) == (start, [("t", "StartDiffers")])
         assert (await world.status()).link.progress.lag_offsets == start
+
+    run(scenario, Standby)
+
+
+def test_a_gap_stalls_a_copy_only_while_the_source_can_undelete_its_records():
+    async def scenario(world):
+        await world.follow()
+        world.log.write([b"never copied"])
+        await world.hide_before(11)
+        assert await world.stalled() == [("t", "HiddenRecordsMissed")]
+        world.log.purge()
+        world.log.write([b"copied"])
+        await world.until(lambda: world.copy.high_watermark == 12)
+        await world.hide_before(12)
+        await asyncio.sleep(SETTLED_S)
+        assert await world.stalled() == []
+
+    run(scenario, Standby)
+
+
+@pytest.mark.parametrize(("policy", "hidden_end"), [("delete", 3), ("compact", 3), ("compact", 0)])
+def test_a_later_leader_deletes_exactly_the_offsets_that_the_first_one_skipped(policy, hidden_end, monkeypatch):
+    async def scenario(world):
+        world.source.is_automq = True
+        world.source_topic.configs["cleanup.policy"] = policy
+        for _ in range(6):
+            world.log.write([(b"key", b"value")])
+        if policy == "compact":
+            world.log.compact()
+        world.log.hide_before(hidden_end)
+        monkeypatch.setattr(upkeep, "_CHECK_S", 3600)  # the first leader dies before it moves the start
+        assert await world.apply() is None
+        await world.until(lambda: "t" in world.rows())
+        await asyncio.sleep(2)
+        assert world.copy.high_watermark == 6
+        assert (world.copy.start_offset, world.row.caught_up_ms) == (0, ())
+        await world.node.die()
+        monkeypatch.undo()
+        world.log.undelete()
+        await world.start()
+        await asyncio.sleep(SETTLED_S)
+        assert world.copy.start_offset == hidden_end
+        assert await world.stalled() == ([("t", "StartDiffers")] if hidden_end else [])
 
     run(scenario, Standby)
 
