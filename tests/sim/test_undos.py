@@ -20,3 +20,15 @@ def test_pairs_of_undos_end_in_the_right_state(seeds: range, brokers: int) -> No
     assert not failures, "\n\n".join(failures)
     counts = sum((Counter(outcome.counts) for outcome in outcomes), Counter[str]())
     assert all(counts[each] for each in _HAPPENED), counts
+
+
+@pytest.mark.parametrize(
+    ("seed", "brokers"),
+    [
+        pytest.param(128, 1, id="the standby restarts before it deletes the offsets that it skipped"),
+        pytest.param(276, 3, id="a broker restarts between the plan of its takeover and the grant"),
+    ],
+)
+def test_a_seed_with_a_rare_order_of_events(seed: int, brokers: int) -> None:
+    (outcome,) = run_many(range(seed, seed + 1), 1.0, jobs=1, brokers=brokers, workload="undos")
+    assert outcome.violation is None, "\n".join(failure_of(outcome))

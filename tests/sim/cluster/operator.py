@@ -121,7 +121,10 @@ class Operator:
                 raise StepFailedError("nobody scales or drains here")
 
     def decided(self, world: World, planned: Plan) -> None:
-        """See loop.Reporter."""
+        """Check the plan's takeovers. No time has passed since the observation."""
+        for step in planned.steps:
+            if isinstance(step, GrantRescue) and self._lives(step):
+                raise Violation(f"law 6: a takeover of node {step.key.node_id} is planned, which lives")
 
     def reconciled(self, world: World, planned: Plan, failures: dict[Step, StepFailure]) -> None:
         """See loop.Reporter."""
@@ -149,12 +152,17 @@ class Operator:
         since = self._silent_since.setdefault(instance.uid, self._world.now())
         return replace(instance, state=InstanceState.SILENT, since=since)
 
+    def _lives(self, step: GrantRescue) -> bool:
+        """Whether the takeover would hit a running process. The controller refuses one for an older epoch."""
+        node = self._world.truth.node(step.key.node_id)
+        is_current = node is not None and node.broker_epoch == step.key.broker_epoch
+        return is_current and self._world.machine(step.key.node_id).process is not None
+
     async def _grant(self, step: GrantRescue) -> None:
+        """Check the proof again, as both real platforms do, because the broker may restart during the plan's earlier steps."""
         key = step.key
-        machine, node = self._world.machine(key.node_id), self._world.truth.node(key.node_id)
-        is_current = node is not None and node.broker_epoch == key.broker_epoch
-        if is_current and machine.process is not None:
-            raise Violation(f"law 6: a takeover of node {key.node_id} is asked for, which lives")
+        if self._lives(step):
+            raise StepFailedError(f"broker {key.node_id} has restarted")
         await self._submit(
             TakeOverNode(
                 node_id=NodeId(key.node_id), expected_epoch=BrokerEpoch(key.broker_epoch), takeover=key.takeover
