@@ -42,6 +42,7 @@ _COMMIT = os.environ.pop("TEST_COMMIT", "")
 
 _SUITES = tomllib.loads(Path(__file__).with_name("budget.toml").read_text())["suite"].values()
 _MOVED = tuple(each for suite in _SUITES for each in suite.get("moved", ()))
+_KEPT = tuple(each for suite in _SUITES for each in suite.get("kept", ()))
 _FIXED = tuple(each for suite in _SUITES for each in suite.get("fixed", ()))
 
 _CPU_BEFORE = pytest.StashKey[float]()
@@ -83,8 +84,11 @@ def _mark_fixed_set(items: list[pytest.Item]) -> None:
     for item in items:
         if item.get_closest_marker("skip_in_ci"):
             continue
-        listed = _FIXED if item.get_closest_marker("thorough") else _MOVED
-        if item.nodeid.startswith(listed):
+        if item.get_closest_marker("thorough"):
+            is_fixed = item.nodeid.startswith(_FIXED)
+        else:
+            is_fixed = item.nodeid.startswith(_MOVED) and not item.nodeid.startswith(_KEPT)
+        if is_fixed:
             item.add_marker(pytest.mark.thorough)
             item.add_marker(pytest.mark.fixed)
 

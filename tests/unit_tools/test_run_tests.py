@@ -116,7 +116,7 @@ def test_every_test_is_in_one_part_and_the_count_says_what_did_not_run(project: 
 
 def test_every_entry_of_the_fixed_set_names_tests() -> None:
     for suite in tomllib.loads((ROOT / "tests" / "budget.toml").read_text())["suite"].values():
-        for entry in (*suite.get("fixed", ()), *suite.get("moved", ())):
+        for entry in (*suite.get("fixed", ()), *suite.get("moved", ()), *suite.get("kept", ())):
             path, _, function = entry.partition("::")
             assert entry.startswith(tuple(suite["paths"])), entry
             assert not entry.startswith(tuple(suite.get("without", ()))), entry
