@@ -30,7 +30,7 @@ jobs:
             python: "3.11"
             targets: collect test ARGS="unit_engine unit_broker unit_io unit_operator process"
           - {name: Tests on Python 3.14, python: "3.14", targets: test}
-          - {name: Long tests, python: "3.14", targets: test-ci}
+          - {name: Fixed long tests, python: "3.14", targets: test-ci}
           - {name: End to end on kind, python: "3.14", targets: e2e-smoke}
     env:
       AUTOMQ_E2E_PLATFORM: kind
