@@ -65,13 +65,14 @@ class Logs:
         if (bounds := self.bounds[topic].get(partition)) is None:
             return Lag(None, Problem.NO_LEADER if partition < self.sizes.get(topic, 0) else Problem.NO_TOPIC)
         start, end = bounds
-        if offset is not None and may_have_gap(offset, end):
+        # A reset can put an offset into the last part of a gap, so the span from the log's start counts too.
+        if offset is not None and offset != end and (may_have_gap(offset, end) or may_have_gap(start, end)):
             self._may_have_gaps.add(topic)
             return lag_of(offset, start, end, self._gaps.get(TopicPartition(topic, partition), ()))
         return lag_of(offset, start, end)
 
     async def computed(self, client: Client, steps: Callable[[], Steps[T]]) -> T:
-        """Run steps that compute lags. In the rare case that offset gaps may matter, get those and run them again."""
+        """Run steps that compute lags. If offset gaps may matter, get those and run them again."""
         result = await run_sliced(steps())
         self._gaps = await gaps_of(client, self._may_have_gaps)
         return await run_sliced(steps()) if self._gaps else result
