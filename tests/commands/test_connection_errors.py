@@ -167,7 +167,9 @@ def test_a_group_is_described_although_a_partition_has_no_leader(tmp_path: Path)
         )
         frozen = next(row for row in partitions if row["leader"] != coordinators[0]["leader"])
         up.signal(frozen["leader"], signal.SIGSTOP)
-        ended = said("group describe g --json")
+        addresses = up.bootstrap.split(",")
+        frozen_first = ",".join([addresses.pop(frozen["leader"] - 1), *addresses])
+        ended = automq("group", "describe", "g", "--json", "--bootstrap-server", frozen_first)
         assert (ended.code, f"demo-{frozen['partition']}" in ended.err) == (1, True)
         assert [row["lag"] for row in ended.json["partitions"]] == [None if row is frozen else 0 for row in partitions]
         assert [each["cause"] for each in ended.json["causes"]] == ["no_leader"]

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable
+from contextlib import ExitStack
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
@@ -15,6 +16,7 @@ from automq_broker.kernel.addresses import host_and_port
 from automq_broker.kernel.errors import Refused, Retry
 from automq_broker.kernel.steps import mapped
 from automq_broker.wire.apis.k03_metadata import MetadataRequest, MetadataRequestTopic
+from automq_broker.wire.apis.k18_api_versions import ApiVersionsRequest
 from automq_broker.wire.frames import WireError
 from automq_broker.wire.schema import Message
 
@@ -139,7 +141,7 @@ class Client:
                 idle.connection.close()
 
     async def _reachable(self) -> Address:
-        """Return a bootstrap address that has accepted a connection, or the one for a last and longer attempt.
+        """Return a bootstrap address that responds, or the one for a last and longer attempt.
 
         A silent address is tried again, because a Service or a load balancer may have chosen a dead broker.
         """
@@ -148,7 +150,7 @@ class Client:
             address = self._bootstrap[0]
             try:
                 async with asyncio.timeout(_SHORT_ATTEMPT_S):
-                    self._keep(address, *await self._take(address))
+                    await self._connect(address)
                 return address
             except TimeoutError:
                 silent += 1
@@ -157,6 +159,20 @@ class Client:
                     raise
             self._bootstrap.sort(key=address.__eq__)
         return self._bootstrap[0]
+
+    async def _connect(self, address: Address) -> None:
+        """Keep an idle connection to an address. If there are other addresses, a new one must first get a response.
+
+        The kernel accepts connections for a frozen broker too.
+        """
+        must_respond = len(self._bootstrap) > 1 and not self._idle.get(address)
+        connection, until = await self._take(address)
+        with ExitStack() as on_failure:
+            on_failure.callback(connection.close)
+            if must_respond:
+                await connection.send(ApiVersionsRequest(), 0)
+            on_failure.pop_all()
+        self._keep(address, connection, until)
 
     async def _take(self, address: Address) -> tuple[Connection, float]:
         """Return a connection for exclusive use, and the time until which it may be reused."""
