@@ -276,21 +276,23 @@ def _resets(
     A partition's first offset counts only if a known tool writes it, or if the commit resets or takes over another partition.
     Otherwise each new standalone consumer would be saved.
     """
+    pairs = [(record, lookup(record.topic, record.partition)) for record in records]
+    replaced = [(record, old) for record, old in pairs if old is not None]
     moves: list[Move] = []
-    first_offsets: list[Move] = []
     has_foreign_offset = False
-    for record in records:
-        old, new = lookup(record.topic, record.partition), record.value
+    for record, old in replaced:
+        new = record.value
         assert new is not None
-        if old is None:
-            first_offsets.append(Move(new.topic_id, record.partition, NO_OFFSET, new.offset))
-            continue
         is_own = by.kind is None and old.connection_id == by.connection_id
         has_foreign_offset |= not is_own
         if by.kind is ChangeKind.UNDO or new.offset < old.offset or (new.offset > old.offset and not is_own):
             moves.append(Move(new.topic_id, record.partition, old.offset, new.offset, old.metadata))
     if moves or has_foreign_offset or by.kind is not None:
-        moves += first_offsets
+        moves += [
+            Move(record.value.topic_id, record.partition, NO_OFFSET, record.value.offset)
+            for record, old in pairs
+            if old is None and record.value is not None
+        ]
     return tuple(moves)
 
 
