@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from automq_broker.cli import OK, REFUSED, run
-from automq_broker.contract.offset_gaps import GAP_OFFSETS
+from automq_broker.contract.offset_gaps import CONSUMER_ADVICE, GAP_OFFSETS
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from fakes.processes.child_process import wait_until
@@ -103,7 +103,8 @@ def test_zone_is_given_up_its_groups_miss_no_new_record_and_its_wal_is_exported_
     automq("cluster", "fence", str(VICTIM), *where)
     shown = automq("cluster", "accept-wal-loss", "--zone", "b", "--yes", *where)
     assert f"New records skip at least {GAP_OFFSETS} offsets" in shown
-    assert "reset" not in shown
+    assert CONSUMER_ADVICE in shown
+    assert "reset" not in shown.replace(CONSUMER_ADVICE, "")
 
     for number in range(8):  # the partition has lost the whole state of this producer, and accepts any sequence number
         send(idempotent, "orders", partition, b"new %d" % number)
